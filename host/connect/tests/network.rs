@@ -2,8 +2,6 @@
 #![cfg(target_os = "linux")]
 #![allow(clippy::unwrap_used, reason = "only tests use it")]
 
-use std::time::Duration;
-
 use bytes::Bytes;
 use futures::SinkExt as _;
 use mz_sink_connect::{ConnectOptions, Connected, Names, connect};
@@ -53,9 +51,10 @@ async fn a_dead_peer_is_detected_and_a_slow_one_is_not() {
         let (result, ()) = tokio::join!(connected.client.batch_execute(sleep), async {
             let observer = cluster.connect().await.unwrap();
             let running = "SELECT FROM pg_stat_activity WHERE query = $1";
-            while observer.query(running, &[&sleep]).await.unwrap().is_empty() {
-                tokio::time::sleep(Duration::from_millis(50)).await;
-            }
+            test_wait::until("the statement", async || {
+                !observer.query(running, &[&sleep]).await.unwrap().is_empty()
+            })
+            .await;
             drop_all_packets(&relay);
         });
         connected.lost.explain(&result.unwrap_err()).message

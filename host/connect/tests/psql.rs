@@ -5,7 +5,6 @@ use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 use std::process::Command;
-use std::time::Duration;
 
 use mz_sink_connect::{ConnectOptions, Names, connect};
 use postgres_server::{Cluster, Options, PASSWORD, PgBouncer, PoolMode};
@@ -473,14 +472,10 @@ async fn pgbouncer_forwards_cancel_requests_and_survives_them() {
     let admin = cluster.connect().await.unwrap();
     let await_sleepers = async |count: u64| {
         let sleepers = "SELECT FROM pg_stat_activity WHERE wait_event = 'PgSleep'";
-        let wait = async {
-            while admin.execute(sleepers, &[]).await.unwrap() != count {
-                tokio::time::sleep(Duration::from_millis(10)).await;
-            }
-        };
-        tokio::time::timeout(Duration::from_secs(60), wait)
-            .await
-            .unwrap();
+        test_wait::until(&format!("{count} sleeping sessions"), async || {
+            admin.execute(sleepers, &[]).await.unwrap() == count
+        })
+        .await;
     };
     for _ in 0..10 {
         let connected = connect(&options).await.unwrap();

@@ -1,7 +1,7 @@
 //! A directory for `mz-wasm-sink serve`, with good sinks of two tenants.
 
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 
@@ -26,9 +26,16 @@ impl Directory {
     pub async fn new(sinks: usize) -> anyhow::Result<Self> {
         let kv = Kv::start("kv-rust").await?;
         let directory = Self::with(kv, sinks, TENANTS.len() * sinks).await?;
-        let cache = directory.path("state/components");
-        programs::seed_cache(&cache, directory.kv.component())?;
+        directory.seed_cache(directory.kv.component())?;
         Ok(directory)
+    }
+
+    /// Saves `serve` the seconds that it takes to compile a component.
+    ///
+    /// # Errors
+    /// When the component cannot be compiled or copied.
+    pub fn seed_cache(&self, component: &Path) -> anyhow::Result<()> {
+        programs::seed_cache(&self.path("state/components"), component)
     }
 
     /// The same with given servers and component. The sinks share so many tables.
@@ -134,6 +141,14 @@ impl Directory {
     /// # Errors
     /// When it cannot be started.
     pub fn serve(&self, more: &[&str]) -> anyhow::Result<Host> {
+        self.serve_in(more, &[])
+    }
+
+    /// The same with more environment variables.
+    ///
+    /// # Errors
+    /// When it cannot be started.
+    pub fn serve_in(&self, more: &[&str], variables: &[(&str, &str)]) -> anyhow::Result<Host> {
         let directory = self.path("");
         let arguments = [
             "serve".as_ref(),
@@ -142,7 +157,11 @@ impl Directory {
         ];
         let more = more.iter().map(AsRef::as_ref);
         let arguments: Vec<_> = arguments.into_iter().chain(more).collect();
-        Host::start_with(&arguments, directory.parent().context("no folder")?)
+        Host::start_in(
+            &arguments,
+            directory.parent().context("no folder")?,
+            variables,
+        )
     }
 
     /// Inserts a row into the table of a sink.

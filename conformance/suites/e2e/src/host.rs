@@ -2,7 +2,8 @@
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::sync::mpsc::{self, Sender};
+use std::time::Duration;
 
 use anyhow::{Context, bail};
 use nix::sys::signal::{Signal, kill};
@@ -11,10 +12,16 @@ use nix::unistd::Pid;
 
 use crate::{API_KEY, Process, Wait, programs};
 
+/// The environment variable that divides the long timers of a debug build by its value.
+pub const SPEEDUP: &str = "MZ_WASM_SINK_TEST_SPEEDUP";
+
 /// A running `mz-wasm-sink run`. Dropping it kills the process.
 pub struct Host {
     child: Child,
-    output: PathBuf,
+    stdout: PathBuf,
+    stderr: PathBuf,
+    /// Keeps the thread that started the process alive.
+    _parent: Sender<()>,
 }
 
 /// How a process ended.
@@ -22,8 +29,25 @@ pub struct Host {
 pub struct Ended {
     /// Exit code; `None` after a signal.
     pub code: Option<i32>,
-    /// Standard output and standard error.
+    /// Standard output, which has a command's result.
+    pub stdout: String,
+    /// Standard error, which has the log and the final error.
+    pub stderr: String,
+    /// The log, standard output and the final error, in this order. Parse a single stream instead.
     pub output: String,
+}
+
+impl Ended {
+    /// The end of a process with this exit code and these streams.
+    #[must_use]
+    pub fn new(code: Option<i32>, stdout: String, stderr: String) -> Self {
+        Self {
+            code,
+            output: merged(&stdout, &stderr),
+            stdout,
+            stderr,
+        }
+    }
 }
 
 impl Host {
@@ -50,7 +74,7 @@ impl Host {
         Self::start_with(&arguments, config.parent().context("no folder")?)
     }
 
-    /// Starts the program with any arguments. Its output goes to a file in `folder`.
+    /// Starts the program with any arguments. Its output goes to files in `folder`.
     ///
     /// # Errors
     /// When it cannot be started.
@@ -136,7 +160,8 @@ impl Host {
         folder: &Path,
         variables: &[(&str, &str)],
     ) -> anyhow::Result<Self> {
-        let (file, output) = tempfile::NamedTempFile::new_in(folder)?.keep()?;
+        let (stdout_file, stdout) = tempfile::NamedTempFile::new_in(folder)?.keep()?;
+        let (stderr_file, stderr) = tempfile::NamedTempFile::new_in(folder)?.keep()?;
         #[cfg(target_os = "linux")]
         end_with_parent(&mut command);
         // A test must not use the developer's cloud account or emulator.
@@ -146,7 +171,7 @@ impl Host {
                 command.env_remove(name);
             }
         }
-        let child = command
+        command
             .args(arguments)
             .env(crate::API_KEY_VARIABLE, API_KEY)
             // The cache of compiled components, unless the configuration names another directory.
@@ -158,11 +183,25 @@ impl Host {
             .env_remove("RUST_LOG")
             .envs(variables.iter().copied())
             .stdin(Stdio::null())
-            .stdout(file.try_clone()?)
-            .stderr(file)
-            .spawn()
-            .with_context(|| format!("cannot start {}", command.get_program().display()))?;
-        Ok(Self { child, output })
+            .stdout(stdout_file)
+            .stderr(stderr_file);
+        let program = command.get_program().display().to_string();
+        // `end_with_parent` also kills the process when its parent thread ends, as Tokio's threads can.
+        let (parent, dropped) = mpsc::channel();
+        let (spawned, child) = mpsc::channel();
+        std::thread::spawn(move || {
+            let _ = spawned.send(command.spawn());
+            let _ = dropped.recv();
+        });
+        let child = child
+            .recv()?
+            .with_context(|| format!("cannot start {program}"))?;
+        Ok(Self {
+            child,
+            stdout,
+            stderr,
+            _parent: parent,
+        })
     }
 
     /// Kills the process at once, like a crash.
@@ -171,11 +210,7 @@ impl Host {
     /// When it cannot be killed.
     pub fn kill_9(mut self) -> anyhow::Result<Ended> {
         self.child.kill()?;
-        let code = self.child.wait()?.code();
-        Ok(Ended {
-            code,
-            output: self.output(),
-        })
+        self.ended()
     }
 
     /// Asks the program to end normally, with SIGTERM.
@@ -240,11 +275,10 @@ impl Host {
         Ok(self.child.try_wait()?.is_none())
     }
 
-    /// The output so far.
+    /// Both streams so far, as in [`Ended::output`].
     #[must_use]
     pub fn output(&self) -> String {
-        let bytes = std::fs::read(&self.output).unwrap_or_default();
-        String::from_utf8_lossy(&bytes).into_owned()
+        merged(&read(&self.stdout), &read(&self.stderr))
     }
 
     /// Waits until `has_happened` returns true. Use [`Wait`] to report an observed value too.
@@ -265,9 +299,22 @@ impl Host {
     /// # Panics
     /// As [`Self::until`].
     pub async fn until_logged(&mut self, text: &str) {
-        let is_logged = async |host: &Self| host.output().contains(text);
-        self.until(&format!("the message {text:?}"), is_logged)
-            .await;
+        self.until_logged_times(text, 1).await;
+    }
+
+    /// Waits until the output contains `text` at least `times` times.
+    ///
+    /// # Panics
+    /// As [`Self::until`].
+    pub async fn until_logged_times(&mut self, text: &str, times: usize) {
+        let mut wait = Wait::new(format!("{times} of the message {text:?}"));
+        while let count = self.output().matches(text).count()
+            && count < times
+        {
+            if let Err(report) = wait.pending_on(self, count).await {
+                panic!("{report}");
+            }
+        }
     }
 
     /// Waits until the process ends by itself.
@@ -275,19 +322,34 @@ impl Host {
     /// # Errors
     /// When it does not end within `patience`.
     pub async fn end(mut self, patience: Duration) -> anyhow::Result<Ended> {
-        let started = Instant::now();
-        while started.elapsed() < patience {
-            if let Some(status) = self.child.try_wait()? {
-                let output = self.output();
-                return Ok(Ended {
-                    code: status.code(),
-                    output,
-                });
-            }
-            tokio::time::sleep(Duration::from_millis(5)).await;
+        let mut wait = Wait::new("the end of the process").within(patience);
+        while self.runs()? {
+            wait.pending_on(&mut self, ()).await?;
         }
-        bail!("it did not end within {patience:?}:\n{}", self.output())
+        self.ended()
     }
+
+    fn ended(mut self) -> anyhow::Result<Ended> {
+        let code = self.child.wait()?.code();
+        Ok(Ended::new(code, read(&self.stdout), read(&self.stderr)))
+    }
+}
+
+/// Joins the streams in a fixed order, so that neither can split a line of the other.
+fn merged(stdout: &str, stderr: &str) -> String {
+    let (log, error) = split_at_error(stderr);
+    [log, stdout, error].concat()
+}
+
+/// Splits before the last line that begins with `error`, or at the end.
+pub(crate) fn split_at_error(output: &str) -> (&str, &str) {
+    let mut starts = output.rmatch_indices("error").map(|(at, _)| at);
+    let start = starts.find(|&at| at == 0 || output[..at].ends_with('\n'));
+    output.split_at(start.unwrap_or(output.len()))
+}
+
+fn read(file: &Path) -> String {
+    String::from_utf8_lossy(&std::fs::read(file).unwrap_or_default()).into_owned()
 }
 
 impl Process for Host {

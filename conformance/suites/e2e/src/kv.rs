@@ -2,12 +2,11 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
-use anyhow::{Context, bail, ensure};
+use anyhow::Context;
 use serde_json::Value;
 
-use crate::{Host, PATIENCE, Table, World, programs, proof};
+use crate::{Host, Table, Wait, World, programs, proof};
 
 /// The name of the store in the tests' configuration.
 const STORE: &str = "e2e";
@@ -131,12 +130,9 @@ impl Kv {
     /// # Errors
     /// When that takes too long, or the program ends.
     pub async fn faulted(&self, before: u64, host: &mut Host) -> anyhow::Result<()> {
-        let started = Instant::now();
+        let mut wait = Wait::new("a request that gets a fault");
         while self.server.faulted() <= before {
-            let late = started.elapsed() > PATIENCE;
-            ensure!(!late, "no request met a fault:\n{}", host.output());
-            ensure!(host.runs()?, "it ended too early:\n{}", host.output());
-            tokio::time::sleep(Duration::from_millis(2)).await;
+            wait.pending_on(host, ()).await?;
         }
         Ok(())
     }
@@ -156,18 +152,15 @@ impl Kv {
     /// # Errors
     /// When that takes too long, or the program ends.
     pub async fn committed(&self, time: u64, host: &mut Host) -> anyhow::Result<Stored> {
-        let started = Instant::now();
+        let mut wait = Wait::new(format!("a commit of {time}"));
         loop {
             match self.stored()? {
                 Some(stored) if stored.frontier > time => return Ok(stored),
-                last if started.elapsed() > PATIENCE => {
-                    let last = last.map(|stored| stored.frontier);
-                    bail!("{time} is not committed, only {last:?}:\n{}", host.output())
+                last => {
+                    wait.pending_on(host, last.map(|stored| stored.frontier))
+                        .await?
                 }
-                _ => {}
             }
-            ensure!(host.runs()?, "it ended too early:\n{}", host.output());
-            tokio::time::sleep(Duration::from_millis(10)).await;
         }
     }
 
@@ -179,7 +172,7 @@ impl Kv {
         mut stored: Stored,
         host: &mut Host,
     ) -> anyhow::Result<Stored> {
-        let started = Instant::now();
+        let mut wait = Wait::new(format!("a store that equals {}", table.name));
         loop {
             let as_of = stored.frontier - 1;
             let sql = format!("SELECT * FROM {} AS OF {as_of}", table.name);
@@ -189,13 +182,10 @@ impl Kv {
             if differences.is_empty() {
                 return Ok(stored);
             }
+            // Only a batch in progress excuses a difference, and its commit comes after this look.
             let last = stored.version;
             while stored.version == last {
-                if started.elapsed() > Duration::from_secs(5) {
-                    bail!("AS OF {as_of}:\n{}", differences.join("\n"));
-                }
-                ensure!(host.runs()?, "it ended too early:\n{}", host.output());
-                tokio::time::sleep(Duration::from_millis(2)).await;
+                wait.pending_on(host, (as_of, &differences)).await?;
                 stored = self.stored()?.context("the checkpoint is gone")?;
             }
         }

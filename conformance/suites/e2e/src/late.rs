@@ -1,11 +1,8 @@
 //! Requests that the network delivers late, or that get another fault.
 
-use std::time::{Duration, Instant};
-
-use anyhow::{bail, ensure};
 use emulator::{Fault, FaultRule, Match};
 
-use crate::{Host, PATIENCE, World};
+use crate::{Host, Wait, World};
 
 /// Delays the next request that has this method, a path with this prefix, and this text in its
 /// body. The request arrives when the fault rules are removed.
@@ -41,13 +38,9 @@ pub(crate) async fn held(
     count: usize,
     host: &mut Host,
 ) -> anyhow::Result<()> {
-    let started = Instant::now();
+    let mut wait = Wait::new(format!("{count} held requests"));
     while server.held() < count {
-        ensure!(host.runs()?, "it ended too early:\n{}", host.output());
-        if started.elapsed() > PATIENCE {
-            bail!("it makes no such request:\n{}", host.output());
-        }
-        tokio::time::sleep(Duration::from_millis(5)).await;
+        wait.pending_on(host, server.held()).await?;
     }
     Ok(())
 }
@@ -59,7 +52,7 @@ pub(crate) async fn faulted(
     count: usize,
     host: &mut Host,
 ) -> anyhow::Result<Vec<String>> {
-    let started = Instant::now();
+    let mut wait = Wait::new(format!("{count} requests that get a fault"));
     loop {
         let requests = server.requests();
         let faulted = requests.into_iter().filter(|request| request.faulted);
@@ -69,9 +62,6 @@ pub(crate) async fn faulted(
         if faulted.len() >= count {
             return Ok(faulted);
         }
-        let late = started.elapsed() > PATIENCE;
-        ensure!(!late, "only {faulted:?} met a fault:\n{}", host.output());
-        ensure!(host.runs()?, "it ended too early:\n{}", host.output());
-        tokio::time::sleep(Duration::from_millis(5)).await;
+        wait.pending_on(host, faulted).await?;
     }
 }

@@ -33,7 +33,7 @@ mod world;
 
 pub use config::{API_KEY, API_KEY_VARIABLE, edited, without_secret};
 pub use directory::Directory;
-pub use host::{Ended, Host};
+pub use host::{Ended, Host, SPEEDUP};
 pub use kv::{Kv, Stored};
 pub use late::late;
 pub use look::Look;
@@ -44,7 +44,7 @@ pub use programs::{cache, component, folder, guest, program, projects};
 pub use proof::differences;
 pub use random::Random;
 pub use redis::Redis;
-pub use refusal::{CANARY, SOON, refused, small_world};
+pub use refusal::{CANARY, refused, small_world};
 pub use search::Search;
 pub use target::{Committed, Target};
 pub use test_wait::{PATIENCE, Process, Wait, until};

@@ -2,13 +2,12 @@
 //! the result.
 
 use std::collections::BTreeSet;
-use std::time::{Duration, Instant};
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, ensure};
 use serde_json::{Value, json};
 
 use crate::target::{CONTROL, PAGE};
-use crate::{Host, PATIENCE, Table, Target, World, proof};
+use crate::{Host, Table, Target, Wait, World, proof};
 
 /// The result of one read. The frontier was read first, and separates the documents.
 #[derive(Clone, Debug)]
@@ -109,17 +108,13 @@ impl World {
     pub async fn exact_look(&self, table: &Table, host: &mut Host) -> anyhow::Result<Look> {
         let written = self.read_time(table).await?;
         self.committed(written, host).await?;
-        let started = Instant::now();
+        let mut wait = Wait::new("a look without newer documents");
         loop {
             let look = self.look(table).await?;
             if look.newer.is_empty() {
                 return Ok(look);
             }
-            if started.elapsed() > PATIENCE {
-                bail!("{:?} stay newer than {}", look.newer, look.frontier);
-            }
-            ensure!(host.runs()?, "it ended too early:\n{}", host.output());
-            tokio::time::sleep(Duration::from_millis(5)).await;
+            wait.pending_on(host, (look.frontier, look.newer)).await?;
         }
     }
 }

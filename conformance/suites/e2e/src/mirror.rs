@@ -79,12 +79,10 @@ impl crate::World {
     pub async fn lose_history(&self, object: &str) -> anyhow::Result<()> {
         let control = self.control().context("not simulated")?;
         let present = control.frontier(object)?.context("it has ended")?;
-        let compacted = async {
-            while control.read_frontier(object)? <= present {
-                tokio::time::sleep(std::time::Duration::from_millis(20)).await;
-            }
-            Ok(())
-        };
-        tokio::time::timeout(crate::PATIENCE, compacted).await?
+        let mut wait = crate::Wait::new(format!("the compaction of {object}"));
+        while control.read_frontier(object)? <= present {
+            wait.pending(()).await?;
+        }
+        Ok(())
     }
 }

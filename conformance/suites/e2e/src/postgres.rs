@@ -3,15 +3,14 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, ensure};
 use pg_proxy::Proxy;
 use postgres_server::Database;
 use serde_json::Value;
 use tokio_postgres::{Client, IsolationLevel};
 
-use crate::{Host, PATIENCE, Table, World, programs, proof};
+use crate::{Host, Table, Wait, World, programs, proof};
 
 /// A sink, with Materialize and a database.
 pub struct Postgres {
@@ -167,18 +166,13 @@ url = "{url}"
         for table in tables {
             time = time.max(self.world.now(table).await?);
         }
-        let started = Instant::now();
+        let mut wait = Wait::new(format!("a commit of {time}"));
         loop {
             let seen = self.look(tables).await;
             match seen.with_context(|| host.output())? {
                 Some(seen) if seen.frontier > time => return Ok(seen),
-                last if started.elapsed() > PATIENCE => {
-                    bail!("{time} is not committed, only {last:?}:\n{}", host.output())
-                }
-                _ => {}
+                last => wait.pending_on(host, last).await?,
             }
-            ensure!(host.runs()?, "it ended too early:\n{}", host.output());
-            tokio::time::sleep(Duration::from_millis(10)).await;
         }
     }
 }

@@ -1,13 +1,12 @@
 //! Runs the built-in Redis sink with real servers.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use redis_server::Server;
 use serde_json::Value;
 
-use crate::{Ended, Host, PATIENCE, Table, World, proof};
+use crate::{Ended, Host, PATIENCE, Table, Wait, World, proof};
 
 const STATE_KEY: &str = "mz-wasm-sink:e2e";
 
@@ -84,6 +83,7 @@ url = '{}'
         let Ended {
             code: found,
             output,
+            ..
         } = self.spawn(command, config)?.end(3 * PATIENCE).await?;
         ensure!(
             found == Some(code),
@@ -150,14 +150,11 @@ url = '{}'
     /// # Errors
     /// Returns an error if that takes too long, or the program ends.
     pub async fn passed(&self, state: &str, time: u64, host: &mut Host) -> Result<()> {
-        let started = Instant::now();
-        while self.frontier_in(state).await? <= time {
-            ensure!(
-                host.runs()? && started.elapsed() < PATIENCE,
-                "{time} is not committed:\n{}",
-                host.output()
-            );
-            tokio::time::sleep(Duration::from_millis(20)).await;
+        let mut wait = Wait::new(format!("a commit of {time}"));
+        while let frontier = self.frontier_in(state).await?
+            && frontier <= time
+        {
+            wait.pending_on(host, frontier).await?;
         }
         Ok(())
     }

@@ -1,11 +1,7 @@
 //! Tests of runs that must end by themselves.
 
-use std::time::Duration;
-
-use crate::{API_KEY, Ended, Table, World, edited};
-
-/// How long a run may take if it cannot work.
-pub const SOON: Duration = Duration::from_secs(20);
+use crate::host::split_at_error;
+use crate::{API_KEY, Ended, PATIENCE, Table, World, edited};
 
 /// A password. No output of the program may contain it.
 pub const CANARY: &str = "canary-password-93ab";
@@ -24,10 +20,7 @@ impl Ended {
     /// The final error with its indented lines; empty if there is none.
     #[must_use]
     pub fn error(&self) -> &str {
-        let output = &self.output;
-        let mut starts = output.rmatch_indices("error").map(|(at, _)| at);
-        let start = starts.find(|&at| at == 0 || output[..at].ends_with('\n'));
-        output[start.unwrap_or(output.len())..].trim_end()
+        split_at_error(&self.output).1.trim_end()
     }
 
     /// Whether the output contains the text, even where the layout of an error has replaced a
@@ -92,7 +85,7 @@ pub async fn small_world() -> anyhow::Result<(World, Table, String)> {
 /// When this is not the case.
 pub async fn refused(world: &World, config: &str, code: i32, says: &[&str]) {
     let host = world.host_with(config).expect("a process");
-    let ended = host.end(SOON).await.expect("an end");
+    let ended = host.end(PATIENCE).await.expect("an end");
     // The faults are meant for the program, not for the request below.
     world.turbopuffer.clear_faults();
     ended.assert(code, says);

@@ -8,11 +8,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, bail};
 use opensearch_sim::{Options, Product, Server};
 use serde_json::{Value, json};
 
-use crate::{API_KEY, Committed, Host, PATIENCE, Table, World, late, programs, proof};
+use crate::{API_KEY, Committed, Host, Table, Wait, World, late, programs, proof};
 
 /// How long readers may see parts of batches in a row.
 const UNEQUAL: Duration = Duration::from_secs(10);
@@ -130,16 +130,14 @@ impl Search {
         body: &Value,
     ) -> anyhow::Result<Option<Value>> {
         let url = format!("{}{path}", self.url);
-        let started = Instant::now();
+        let mut wait = Wait::new(format!("a response to {method} {path}"));
         loop {
             let request = self.client.request(method.parse()?, &url);
             let response = request.bearer_auth(API_KEY).json(body).send().await?;
             match response.status().as_u16() {
                 404 => return Ok(None),
                 // The shards of a new index are not ready at once.
-                503 if started.elapsed() < PATIENCE => {
-                    tokio::time::sleep(Duration::from_millis(10)).await;
-                }
+                503 => wait.pending(503).await?,
                 _ => return Ok(Some(response.error_for_status()?.json().await?)),
             }
         }
@@ -196,11 +194,11 @@ impl Search {
     /// When there are differences, when it takes too long, or when the program ends.
     pub async fn caught_up(&self, table: &Table, host: &mut Host) -> anyhow::Result<Committed> {
         let time = self.world.now(table).await?;
-        let (started, mut seen) = (Instant::now(), None);
-        while started.elapsed() < PATIENCE {
-            ensure!(host.runs()?, "it ended too early:\n{}", host.output());
-            tokio::time::sleep(Duration::from_millis(10)).await;
-            let before = self.committed().await?;
+        let mut wait = Wait::new(format!("a commit of {time} that readers see"));
+        let (mut before, mut differs_since) = (None, None);
+        loop {
+            wait.pending_on(host, &before).await?;
+            before = self.committed().await?;
             let Some(committed) = before.clone().filter(|before| before.frontier > time) else {
                 continue;
             };
@@ -219,12 +217,10 @@ impl Search {
                 return Ok(committed);
             }
             // Readers may have seen a part of the next batch, but not for long.
-            let since = seen.get_or_insert_with(Instant::now);
-            if since.elapsed() > UNEQUAL {
+            if differs_since.get_or_insert_with(Instant::now).elapsed() > UNEQUAL {
                 bail!("AS OF {as_of}:\n{}", differences.join("\n"));
             }
         }
-        bail!("{time} is not committed:\n{}", host.output())
     }
 
     /// Waits until this many requests have got a fault. Returns them.

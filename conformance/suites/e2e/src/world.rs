@@ -2,14 +2,14 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, bail};
 use materialize_sim::Control;
 use mz_sink_connect::{ConnectOptions, Names};
 use mz_sink_source::Session;
 
-use crate::{Committed, Host, PATIENCE, Target, config, late, programs, proof};
+use crate::{Committed, Host, Target, Wait, config, late, programs, proof};
 
 /// How often the clock of the simulated Materialize advances.
 const TICK: Duration = Duration::from_millis(20);
@@ -186,7 +186,7 @@ impl World {
         let id = self.sql(&[&id]).await?.concat().pop().flatten();
         let id = id.context("the table is not in the catalog")?;
         let query = "SELECT referenced_object_ids FROM mz_internal.mz_subscriptions";
-        let started = std::time::Instant::now();
+        let mut wait = Wait::new(format!("the end of all subscriptions to {}", table.name));
         loop {
             let lists = self.sql(&[query]).await?.concat();
             let mut ids = lists
@@ -196,12 +196,7 @@ impl World {
             if !ids.any(|subscribed| subscribed == id) {
                 return Ok(());
             }
-            anyhow::ensure!(
-                started.elapsed() < crate::PATIENCE,
-                "{} is still read",
-                table.name
-            );
-            tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+            wait.pending(lists).await?;
         }
     }
 
@@ -338,17 +333,12 @@ impl World {
     /// # Errors
     /// When that takes too long, or the program ends.
     pub async fn committed(&self, time: u64, host: &mut Host) -> anyhow::Result<Committed> {
-        let started = Instant::now();
+        let mut wait = Wait::new(format!("a commit of {time}"));
         loop {
             match self.target.committed().await? {
                 Some(committed) if committed.frontier > time => return Ok(committed),
-                last if started.elapsed() > PATIENCE => {
-                    bail!("{time} is not committed, only {last:?}:\n{}", host.output())
-                }
-                _ => {}
+                last => wait.pending_on(host, last).await?,
             }
-            ensure!(host.runs()?, "it ended too early:\n{}", host.output());
-            tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }
 

@@ -65,11 +65,10 @@ pub async fn busy(
         let path = directory.path(&format!("sinks/{name}/sink.wasm"));
         std::fs::write(path, component)?;
     }
-    let started = Instant::now();
-    while host.output().matches("sink_id=busy-").count() < 2 * hostile {
-        ensure!(started.elapsed() < PATIENCE, "{}", host.output());
-        tokio::time::sleep(PAUSE).await;
-    }
+    host.until("the start of the busy sinks", async |host| {
+        host.output().matches("sink_id=busy-").count() >= 2 * hostile
+    })
+    .await;
     let beside = commits(&directory, rounds + 1, rounds, &mut host).await?;
     Ok([alone, beside])
 }

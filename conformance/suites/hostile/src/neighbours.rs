@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use e2e::{Directory, Host};
+use e2e::{Directory, Host, Wait};
 
 use crate::arena::never_answered;
 use crate::case::{Case, Command, Guest};
@@ -51,7 +51,7 @@ pub async fn neighbours(cases: &[Case], sinks: usize, rounds: usize) -> Result<[
         expected.push((format!("sink={name}/sink"), format!("code={code}")));
     }
     let beside = commits(&directory, rounds, rounds, &mut host).await?;
-    let started = Instant::now();
+    let mut wait = Wait::new("the error of each hostile sink");
     loop {
         let output = host.output();
         ensure!(host.runs()? && !output.contains("panicked"), "{output}");
@@ -63,11 +63,7 @@ pub async fn neighbours(cases: &[Case], sinks: usize, rounds: usize) -> Result<[
         if missing.is_empty() {
             break;
         }
-        ensure!(
-            started.elapsed() < PATIENCE,
-            "{missing:?} are not in:\n{output}"
-        );
-        tokio::time::sleep(Duration::from_millis(100)).await;
+        wait.pending_on(&mut host, missing).await?;
     }
     commits(&directory, 2 * rounds, 1, &mut host).await?;
     host.terminate()?;

@@ -1,10 +1,9 @@
 //! Runs worker after worker, and ends each of them.
 
 use std::ops::Range;
-use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use e2e::{Committed, Ended, Host, PATIENCE, Random};
+use e2e::{Committed, Ended, Host, PATIENCE, Random, Wait};
 
 use crate::deployment::Deployment;
 use crate::plan::{Life, Moment, Rival, SourceFault};
@@ -98,13 +97,7 @@ async fn end(
     report: &mut Report,
 ) -> Result<()> {
     if life.moment == Moment::Commit {
-        let started = Instant::now();
-        while !deployment.has_committed(before).await? {
-            let is_late = started.elapsed() > PATIENCE;
-            ensure!(!is_late, "it commits nothing:\n{}", host.output());
-            ensure!(host.runs()?, "it ended too early:\n{}", host.output());
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
+        await_commit(deployment, before, &mut host).await?;
     }
     tokio::time::sleep(life.after).await;
     if !host.runs()? {
@@ -150,11 +143,9 @@ fn is_killed(ended: &Ended) -> Result<()> {
 /// Two workers start at the same time: one of them must be fenced, and the other must continue.
 async fn twin(deployment: &mut Deployment, mut a: Host, report: &mut Report) -> Result<Host> {
     let mut b = deployment.start()?;
-    let started = Instant::now();
+    let mut wait = Wait::new("one of two workers to stop");
     while a.runs()? && b.runs()? {
-        let is_late = started.elapsed() > PATIENCE;
-        ensure!(!is_late, "two run:\n{}\n{}", a.output(), b.output());
-        tokio::time::sleep(Duration::from_millis(10)).await;
+        wait.pending([a.output(), b.output()]).await?;
     }
     let (winner, loser) = if a.runs()? { (a, b) } else { (b, a) };
     fenced(loser, report).await?;
@@ -165,29 +156,30 @@ async fn twin(deployment: &mut Deployment, mut a: Host, report: &mut Report) -> 
 /// notice that it is fenced.
 async fn successor(
     deployment: &mut Deployment,
-    old: Host,
+    mut old: Host,
     before: &Option<Committed>,
     report: &mut Report,
 ) -> Result<Host> {
-    let started = Instant::now();
-    while !deployment.has_committed(before).await? {
-        let is_late = started.elapsed() > PATIENCE;
-        ensure!(!is_late, "it commits nothing:\n{}", old.output());
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
+    await_commit(deployment, before, &mut old).await?;
     old.pause(true)?;
     let paused = deployment.committed().await?;
     let mut new = deployment.start()?;
-    let started = Instant::now();
-    while !deployment.has_committed(&paused).await? {
-        let is_late = started.elapsed() > PATIENCE;
-        ensure!(!is_late, "the successor commits nothing:\n{}", new.output());
-        ensure!(new.runs()?, "the successor ended:\n{}", new.output());
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
+    await_commit(deployment, &paused, &mut new).await?;
     old.pause(false)?;
     fenced(old, report).await?;
     Ok(new)
+}
+
+async fn await_commit(
+    deployment: &mut Deployment,
+    before: &Option<Committed>,
+    host: &mut Host,
+) -> Result<()> {
+    let mut wait = Wait::new(format!("a commit after {before:?}"));
+    while !deployment.has_committed(before).await? {
+        wait.pending_on(host, ()).await?;
+    }
+    Ok(())
 }
 
 async fn fenced(old: Host, report: &mut Report) -> Result<()> {

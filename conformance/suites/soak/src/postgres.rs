@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use e2e::{PATIENCE, Postgres, Random, Seen, Table, Traffic, change, edited};
+use e2e::{PATIENCE, Postgres, Random, Seen, Table, Traffic, Wait, change, edited};
 use pg_proxy::{Action, Cut, Target};
 use postgres_server::{Cluster, Options as Server};
 
@@ -108,9 +108,9 @@ async fn lose_answers(postgres: &Postgres, cycles: u32) -> Result<()> {
     let owner = postgres.connect().await?;
     let name = &table.name;
     let created = format!("SELECT to_regclass('{name}') IS NOT NULL");
+    let mut wait = Wait::new("the table");
     while !owner.query_one(&created, &[]).await?.get::<_, bool>(0) {
-        ensure!(host.runs()?, "it ended too early:\n{}", host.output());
-        tokio::time::sleep(Duration::from_millis(10)).await;
+        wait.pending_on(&mut host, ()).await?;
     }
     let note = format!(
         "CREATE TABLE noted (k int PRIMARY KEY);
@@ -128,20 +128,18 @@ async fn lose_answers(postgres: &Postgres, cycles: u32) -> Result<()> {
     }
     let count = format!("SELECT (SELECT count(*) FROM {name}), (SELECT count(*) FROM noted)");
     let all = i64::from(cycles);
-    let waits = tokio::time::timeout(PATIENCE, async {
-        loop {
-            let row = owner.query_one(&count, &[]).await?;
-            let (rows, noted): (i64, i64) = (row.get(0), row.get(1));
-            ensure!(
-                rows == noted && host.runs()?,
-                "{rows}, {noted}:\n{}",
-                host.output()
-            );
-            if rows == all {
-                return Ok(());
-            }
-            tokio::time::sleep(Duration::from_millis(10)).await;
+    let mut wait = Wait::new(format!("{all} rows"));
+    loop {
+        let row = owner.query_one(&count, &[]).await?;
+        let (rows, noted): (i64, i64) = (row.get(0), row.get(1));
+        ensure!(
+            rows == noted && host.runs()?,
+            "{rows}, {noted}:\n{}",
+            host.output()
+        );
+        if rows == all {
+            return Ok(());
         }
-    });
-    waits.await?
+        wait.pending_on(&mut host, rows).await?;
+    }
 }

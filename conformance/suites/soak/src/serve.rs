@@ -24,6 +24,7 @@ const TABLES: usize = 5;
 pub async fn run(options: &Options) -> Result<()> {
     let kv = Kv::start("kv-rust").await?;
     let directory = Directory::with(kv, options.sinks.div_ceil(2), TABLES).await?;
+    directory.seed_cache(directory.kv.component())?;
     let traffic = Arc::new(Traffic::default());
     let mut random = Random::new();
     let writers: Vec<_> = directory.sinks[..TABLES.min(directory.sinks.len())]

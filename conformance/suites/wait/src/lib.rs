@@ -19,8 +19,8 @@ use tokio::time::{Instant, sleep};
 /// How long a test waits for anything. The machine may be busy with other work.
 pub const PATIENCE: Duration = Duration::from_secs(180);
 
-const MIN_PAUSE: Duration = Duration::from_millis(2);
-const MAX_PAUSE: Duration = Duration::from_millis(250);
+const MIN_PAUSE: Duration = Duration::from_millis(10);
+const MAX_PAUSE: Duration = Duration::from_secs(1);
 
 /// The number of lines of a process's output that a report shows.
 const RECENT_LINES: usize = 100;
@@ -41,6 +41,7 @@ pub trait Process {
 #[derive(Debug)]
 pub struct Wait {
     event: String,
+    limit: Duration,
     started: Instant,
     last_poll: Instant,
     has_process_ended: bool,
@@ -52,23 +53,29 @@ impl Wait {
         let now = Instant::now();
         Self {
             event: event.into(),
+            limit: PATIENCE,
             started: now,
             last_poll: now,
             has_process_ended: false,
         }
     }
 
+    /// Replaces [`PATIENCE`], for an event that follows minutes of work, such as a build.
+    #[must_use]
+    pub fn within(self, limit: Duration) -> Self {
+        Self { limit, ..self }
+    }
+
     /// Pauses until the next poll. `observed` is what the last poll found instead, or `()`.
     ///
     /// # Errors
-    /// Returns a report if [`PATIENCE`] had passed when the last poll began.
+    /// Returns a report if the deadline had passed when the last poll began.
     pub async fn pending(&mut self, observed: impl Debug) -> Result<()> {
-        let waited = self.last_poll - self.started;
-        if waited > PATIENCE {
-            bail!(self.report(&format!("{PATIENCE:?} passed"), &observed));
+        if self.last_poll - self.started > self.limit {
+            bail!(self.report(&format!("{:?} passed", self.limit), &observed));
         }
-        // Long waits and costly polls back off, to leave the processor to the program under test.
-        let pause = (waited / 20).max(self.last_poll.elapsed());
+        // Costly polls back off, to leave the processor to the program under test.
+        let pause = 2 * self.last_poll.elapsed();
         sleep(pause.clamp(MIN_PAUSE, MAX_PAUSE)).await;
         self.last_poll = Instant::now();
         Ok(())
@@ -103,7 +110,7 @@ impl Wait {
         let report = format!("{reason} while waiting for {}", self.event);
         match format!("{observed:?}").as_str() {
             "()" => report,
-            observed => format!("{report}\nlast observed: {observed}"),
+            observed => format!("{report}\nlast observed: {}", observed.replace("\\n", "\n")),
         }
     }
 }

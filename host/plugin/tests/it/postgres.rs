@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use mz_sink_connect::{ConnectOptions, Names};
 use mz_sink_http::HttpClient;
@@ -389,11 +389,10 @@ async fn a_statement_that_takes_too_long_is_stopped_on_the_server() {
     let sleeping = "SELECT count(*) FROM pg_stat_activity
                     WHERE datname = current_database() AND query LIKE '%pg_sleep(600)%'
                       AND pid <> pg_backend_pid()";
-    let started = Instant::now();
-    while count(&admin, sleeping).await > 0 {
-        assert!(started.elapsed() < PATIENCE, "the statement still runs");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    test_wait::until("the end of the statement", async || {
+        count(&admin, sleeping).await == 0
+    })
+    .await;
 }
 
 #[tokio::test]

@@ -7,15 +7,12 @@ mod control_plane;
 mod pod;
 
 use std::path::Path;
-use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result};
 use serde_json::{Value, json};
 
 pub use control_plane::ControlPlane;
 pub use pod::Pod;
-
-use crate::PATIENCE;
 
 /// The namespace of the release.
 pub const NAMESPACE: &str = "mz-wasm-sink";
@@ -100,14 +97,18 @@ pub fn ready(resource: &Value) -> &Value {
 /// Polls until `check` returns `Ok(Ok(_))`. Its inner error says what is still missing.
 ///
 /// # Errors
-/// Returns the outer error of `check` at once, and the inner one after [`PATIENCE`].
-pub async fn eventually<T>(mut check: impl AsyncFnMut() -> Result<Result<T, String>>) -> Result<T> {
-    let started = Instant::now();
-    loop {
-        match check().await? {
-            Ok(value) => return Ok(value),
-            Err(missing) if started.elapsed() > PATIENCE => bail!("after {PATIENCE:?}: {missing}"),
-            Err(_) => tokio::time::sleep(Duration::from_millis(200)).await,
+/// Returns the outer error of `check` at once, or the report of [`Wait::pending`].
+#[track_caller]
+pub fn eventually<T>(
+    mut check: impl AsyncFnMut() -> Result<Result<T, String>>,
+) -> impl Future<Output = Result<T>> {
+    let mut wait = crate::Wait::new(format!("the check at {}", std::panic::Location::caller()));
+    async move {
+        loop {
+            match check().await? {
+                Ok(value) => return Ok(value),
+                Err(missing) => wait.pending(missing).await?,
+            }
         }
     }
 }

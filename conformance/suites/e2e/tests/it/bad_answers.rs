@@ -1,9 +1,7 @@
 //! Whatever turbopuffer returns, the run continues or ends with the reason; it never hangs.
 #![allow(clippy::unwrap_used, reason = "only tests use it")]
 
-use std::time::{Duration, Instant};
-
-use e2e::{CANARY, PATIENCE, edited, refused, small_world};
+use e2e::{CANARY, edited, refused, small_world};
 use turbopuffer_sim::{Fault, FaultRule, Match};
 
 /// After `skip` requests of the sink, the next `times` requests get the fault.
@@ -26,7 +24,7 @@ fn status(status: u16) -> Fault {
 #[tokio::test]
 #[ignore = "long-running"]
 async fn an_answer_that_will_not_change_ends_the_run_at_once() {
-    for skip in 0..9 {
+    for skip in e2e::share(0..9) {
         for (fault, says) in [
             (
                 status(401),
@@ -73,12 +71,8 @@ async fn a_date_to_retry_after_is_understood_and_the_log_tells_when_it_is_too_fa
             ..status(code)
         };
         world.turbopuffer.add_faults([rule(&fault, 0, 1)]);
-        let host = world.host_with(&config).unwrap();
-        let started = Instant::now();
-        while !host.output().contains("trying again") {
-            assert!(started.elapsed() < PATIENCE, "{}", host.output());
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
+        let mut host = world.host_with(&config).unwrap();
+        host.until_logged("trying again").await;
         let output = host.output();
         assert!(output.contains("which is too long"), "{output}");
         assert!(output.contains("wait=1h"), "{output}");
@@ -150,7 +144,7 @@ async fn trouble_that_passes_is_waited_out() {
         .chain(no_answers().map(|(fault, _)| fault));
     let mut running = Vec::new();
     for fault in faults {
-        for skip in [0, 3, 4, 6] {
+        for skip in e2e::every(2, [0, 3, 4, 6]) {
             let fault = fault.clone();
             running.push(tokio::spawn(async move {
                 let (world, table, config) = small_world().await.unwrap();
@@ -191,7 +185,7 @@ async fn trouble_that_stays_ends_the_run_when_the_retries_are_spent() {
     // The requests that get the fault: reading the control document, creating it, creating the
     // namespace, loading rows, and switching readers to them.
     let mut running = Vec::new();
-    for skip in [0, 1, 3, 4, 6] {
+    for skip in e2e::share([0, 1, 3, 4, 6]) {
         for (fault, says) in cases.clone() {
             running.push(tokio::spawn(async move {
                 let (world, _, config) = small_world().await.unwrap();

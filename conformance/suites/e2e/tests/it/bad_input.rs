@@ -5,7 +5,7 @@ use std::io::{Read as _, Write as _};
 use std::path::Path;
 
 use e2e::{
-    CANARY, Host, SOON, Table, World, component, edited, folder, program, refused, small_world,
+    CANARY, Host, PATIENCE, Table, World, component, edited, folder, program, refused, small_world,
     without_secret,
 };
 
@@ -44,13 +44,13 @@ async fn a_file_that_is_no_sink_is_told_from_one() {
         let file = folder.path().join(name);
         std::fs::write(&file, bytes).unwrap();
         let host = Host::start_component(&file, &config).unwrap();
-        let ended = host.end(SOON).await.unwrap();
+        let ended = host.end(PATIENCE).await.unwrap();
         ended.assert(2, &["error[component]", name, says]);
     }
     let missing = Path::new("missing.wasm");
     let host = Host::start_component(missing, &config).unwrap();
     let says = ["error[component]", "cannot read missing.wasm"];
-    host.end(SOON).await.unwrap().assert(2, &says);
+    host.end(PATIENCE).await.unwrap().assert(2, &says);
 }
 
 #[tokio::test]
@@ -370,7 +370,7 @@ async fn inspect_shows_what_a_sink_is_and_what_it_may_do() {
         arguments.extend(more);
         Host::start_with(&arguments, folder.path()).unwrap()
     };
-    let text = run(&[]).end(SOON).await.unwrap();
+    let text = run(&[]).end(PATIENCE).await.unwrap();
     assert_eq!(text.code, Some(0), "{}", text.output);
     let granted = format!("granted: {}", world.turbopuffer.url());
     for part in [
@@ -388,7 +388,7 @@ async fn inspect_shows_what_a_sink_is_and_what_it_may_do() {
             text.output
         );
     }
-    let json = run(&["--json".as_ref()]).end(SOON).await.unwrap();
+    let json = run(&["--json".as_ref()]).end(PATIENCE).await.unwrap();
     assert_eq!(json.code, Some(0), "{}", json.output);
     let json: serde_json::Value = serde_json::from_str(&json.output).unwrap();
     assert_eq!(json["name"], "turbopuffer");

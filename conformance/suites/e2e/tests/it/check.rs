@@ -27,8 +27,7 @@ async fn check_with(world: &World, config: &str, more: &[&str]) -> Ended {
 /// The findings: for each, the check, its level and its text.
 async fn findings(world: &World, config: &str) -> Vec<(String, String, String)> {
     let ended = check_with(world, config, &["--json"]).await;
-    let line = ended.output.lines().find(|line| line.starts_with('{'));
-    let told: Value = serde_json::from_str(line.expect(&ended.output)).unwrap();
+    let told: Value = serde_json::from_str(&ended.stdout).expect(&ended.output);
     assert_eq!(told["format"], 1);
     assert_eq!(
         ended.code,

@@ -4,7 +4,7 @@
 use std::collections::HashMap;
 use std::process::Command;
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, SystemTime};
 
 use axum::Router;
 use axum::http::{HeaderMap, Method, StatusCode, Uri};
@@ -28,15 +28,6 @@ async fn serve(router: Router) -> String {
 fn form(body: &str) -> HashMap<String, String> {
     let url = reqwest::Url::parse(&format!("form:?{body}")).unwrap();
     url.query_pairs().into_owned().collect()
-}
-
-async fn until(host: &mut Host, is_done: impl Fn() -> bool) {
-    let started = Instant::now();
-    while !is_done() {
-        let continues = started.elapsed() < PATIENCE && host.runs().unwrap();
-        assert!(continues, "{}", host.output());
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
 }
 
 #[derive(Default)]
@@ -144,7 +135,10 @@ async fn the_opensearch_sink_signs_with_a_web_identity_across_a_refresh() {
     for (key, token) in ["first-jwt", "second-jwt"].into_iter().enumerate() {
         std::fs::write(world.file("token"), token).unwrap();
         aws.lock().unwrap().accepted = token;
-        until(&mut host, || aws.lock().unwrap().last_used.contains(token)).await;
+        host.until("the use of the token", async |_| {
+            aws.lock().unwrap().last_used.contains(token)
+        })
+        .await;
         let insert = format!("INSERT INTO {} VALUES ({key}, 'v')", table.name);
         world.sql(&[&insert]).await.unwrap();
         search.caught_up(&table, &mut host).await.unwrap();
@@ -229,13 +223,13 @@ async fn the_webhook_sink_uses_a_service_account_across_a_key_rotation() {
         let host = host.get_or_insert_with(|| Host::start_component(&component, &config).unwrap());
         let insert = format!("INSERT INTO {} VALUES ({number}, 'v')", table.name);
         world.sql(&[&insert]).await.unwrap();
-        let has_arrived = || {
+        let has_arrived = async |_: &Host| {
             receiver
                 .received()
                 .iter()
                 .any(|it| it.header("authorization") == expected)
         };
-        until(host, has_arrived).await;
+        host.until("the event", has_arrived).await;
         assert!(!host.output().contains("access-token"), "{}", host.output());
     }
 }

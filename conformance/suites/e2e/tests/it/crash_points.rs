@@ -3,7 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "only tests use it")]
 
 use anyhow::Context;
-use e2e::{PATIENCE, Table, World, edited};
+use e2e::{Table, World, edited};
 use turbopuffer_sim::{Fault, FaultRule, Match};
 
 /// The number of rows in the table. Each request has [`ROWS_A_REQUEST`] of them.
@@ -163,15 +163,17 @@ impl Crash {
 
     /// Waits until readers are switched to another namespace.
     async fn is_not(&self, former: &str) {
-        let started = std::time::Instant::now();
-        while started.elapsed() < PATIENCE {
-            let committed = self.world.target.committed().await.unwrap().unwrap();
-            if committed.namespace != former {
-                return;
-            }
-            tokio::time::sleep(std::time::Duration::from_millis(5)).await;
-        }
-        panic!("{former} is still active");
+        let is_switched = async || {
+            self.world
+                .target
+                .committed()
+                .await
+                .unwrap()
+                .unwrap()
+                .namespace
+                != former
+        };
+        e2e::until(&format!("a successor of {former}"), is_switched).await;
     }
 
     /// Starts the next worker, and checks the target.

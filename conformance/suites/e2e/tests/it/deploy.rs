@@ -3,7 +3,6 @@
 
 use std::fs;
 use std::path::Path;
-use std::time::{Duration, Instant};
 
 use e2e::{Host, PATIENCE, cache, component, folder};
 use serde_json::json;
@@ -40,17 +39,14 @@ async fn the_example_of_a_configuration_starts_the_turbopuffer_sink() {
         directory.as_os_str(),
     ];
     let mut host = Host::start_with(&arguments, folder.path()).unwrap();
-    let started = Instant::now();
     // It has then accepted the component, its settings and the secrets. There is no Materialize.
-    loop {
+    host.until("the start of the sink", async |host| {
         let output = host.output();
-        if output.contains("starting") && output.contains("component=turbopuffer") {
-            break;
-        }
-        let is_late = started.elapsed() > PATIENCE || !host.runs().unwrap();
-        assert!(!is_late && !output.contains("ERROR"), "{output}");
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
+        let has_started = output.contains("starting") && output.contains("component=turbopuffer");
+        assert!(has_started || !output.contains("ERROR"), "{output}");
+        has_started
+    })
+    .await;
     host.terminate().unwrap();
     let ended = host.end(PATIENCE).await.unwrap();
     assert_eq!(ended.code, Some(0), "{}", ended.output);

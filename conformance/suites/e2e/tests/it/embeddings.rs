@@ -4,7 +4,6 @@
 use std::process::Stdio;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
-use std::time::{Duration, Instant};
 
 use axum::http::{HeaderMap, StatusCode};
 use axum::routing::post;
@@ -54,7 +53,7 @@ async fn a_worker_killed_while_it_waits_for_the_service_holds_no_lock_and_loses_
              endpoint = '{url}'\nmodel = 'any'\ndimensions = 2\n\
              [grants]\nhttp = ['{url}']\n"
         );
-    let host = postgres.host_with(&config).unwrap();
+    let mut host = postgres.host_with(&config).unwrap();
     let waited = tokio::time::timeout(PATIENCE, stalled.notified()).await;
     assert!(waited.is_ok(), "{}", host.output());
     let reader = postgres.connect().await.unwrap();
@@ -66,11 +65,10 @@ async fn a_worker_killed_while_it_waits_for_the_service_holds_no_lock_and_loses_
         row.unwrap().get::<_, i64>(0) as usize
     };
     // The other requests do not wait for the stalled one.
-    let started = Instant::now();
-    while count("mz_wasm_sink_embeddings").await < 1500 - 128 {
-        assert!(started.elapsed() < PATIENCE, "{}", host.output());
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    host.until("the other embeddings", async |_| {
+        count("mz_wasm_sink_embeddings").await >= 1500 - 128
+    })
+    .await;
     reader.batch_execute(&lock).await.unwrap();
     host.kill_9().unwrap();
 
@@ -217,14 +215,13 @@ async fn start_llama_cpp() -> (tokio::process::Child, String) {
         .kill_on_drop(true)
         .spawn()
         .unwrap();
-    let (url, started) = (format!("http://127.0.0.1:{port}"), Instant::now());
-    while !reqwest::get(format!("{url}/health"))
-        .await
-        .is_ok_and(|it| it.status() == 200)
-    {
-        assert!(server.try_wait().unwrap().is_none() && started.elapsed() < PATIENCE);
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
+    let url = format!("http://127.0.0.1:{port}");
+    e2e::until("llama.cpp to load its model", async || {
+        assert_eq!(server.try_wait().unwrap(), None);
+        let health = reqwest::get(format!("{url}/health")).await;
+        health.is_ok_and(|response| response.status() == 200)
+    })
+    .await;
     (server, url)
 }
 
@@ -252,15 +249,11 @@ async fn llama_cpp_finds_the_nearest_text_and_an_overlong_one_is_a_dead_letter()
 
     let mut host = postgres.host_with(&config(384)).unwrap();
     let reader = postgres.connect().await.unwrap();
-    let (all, started) = (format!("SELECT k FROM {name}"), Instant::now());
-    while reader.query(&all, &[]).await.unwrap_or_default().len() != 4 {
-        assert!(
-            host.runs().unwrap() && started.elapsed() < PATIENCE,
-            "{}",
-            host.output()
-        );
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
+    let all = format!("SELECT k FROM {name}");
+    host.until("four rows", async |_| {
+        reader.query(&all, &[]).await.unwrap_or_default().len() == 4
+    })
+    .await;
     host.terminate().unwrap();
     assert_eq!(host.end(PATIENCE).await.unwrap().code, Some(0));
     let letters = std::fs::read_to_string(world.file("dead-letters.jsonl")).unwrap();

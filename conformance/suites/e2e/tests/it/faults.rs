@@ -2,8 +2,6 @@
 //! twice.
 #![allow(clippy::unwrap_used, reason = "only tests use it")]
 
-use std::time::Duration;
-
 use e2e::{Table, World};
 use turbopuffer_sim::{Fault, FaultRule, Match};
 
@@ -130,7 +128,7 @@ async fn while_streaming(namespace: &str) {
         last = next;
     }
     host.terminate().unwrap();
-    let ended = host.end(Duration::from_secs(10)).await.unwrap();
+    let ended = host.end(e2e::PATIENCE).await.unwrap();
     assert_eq!(ended.code, Some(0), "{}", ended.output);
 }
 

@@ -10,7 +10,6 @@ mod typed_values;
 
 use std::ffi::OsStr;
 use std::fs;
-use std::time::{Duration, Instant};
 
 use e2e::{Host, PATIENCE, World};
 use tempfile::TempDir;
@@ -66,7 +65,7 @@ impl Shell {
     }
 
     async fn await_commit(&self, sink: &str, host: &mut Host) {
-        until(host, async || {
+        host.until("a commit", async |_| {
             let export = self.start(&format!("checkpoint export {sink}"));
             export
                 .end(PATIENCE)
@@ -90,18 +89,6 @@ impl Shell {
 
     fn is_empty(&self) -> bool {
         fs::read_dir(&self.directory).unwrap().next().is_none()
-    }
-}
-
-async fn until(host: &mut Host, condition: impl AsyncFn() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
-    while !condition().await {
-        assert!(
-            host.runs().unwrap() && Instant::now() < deadline,
-            "{}",
-            host.output()
-        );
-        tokio::time::sleep(Duration::from_millis(200)).await;
     }
 }
 
@@ -152,7 +139,7 @@ async fn a_run_without_a_file_is_killed_and_continued_from_the_file_of_init() {
 
     let sink = format!("postgres --from orders --key id {to}");
     let mut host = shell.start(&format!("run {sink}"));
-    until(&mut host, async || has_rows(1).await).await;
+    host.until("one row", async |_| has_rows(1).await).await;
     shell.expect(&format!("verify {sink}"), 0, "").await;
     shell.expect(&format!("status {sink}"), 0, ID).await;
     let log = host.kill_9().unwrap().output;
@@ -176,7 +163,7 @@ async fn a_run_without_a_file_is_killed_and_continued_from_the_file_of_init() {
         .variables
         .push(("PGPASSWORD", postgres_server::PASSWORD));
     let mut host = shell.start("run");
-    until(&mut host, async || has_rows(2).await).await;
+    host.until("two rows", async |_| has_rows(2).await).await;
     for name in ["postgres", CONFIG, ID, &format!("run/{ID}")] {
         shell.expect(&format!("status {name}"), 0, ID).await;
     }
@@ -216,7 +203,8 @@ async fn init_infers_a_proved_key_and_writes_a_short_file_that_runs() {
         assert!(!(file + &output).contains("hunter2"));
         let mut host = shell.start("run");
         if sink == "webhook" {
-            until(&mut host, async || !receiver.received().is_empty()).await;
+            host.until("an event", async |_| !receiver.received().is_empty())
+                .await;
             assert_eq!(receiver.received()[0].path, "/hooks/tea");
         } else {
             shell.await_commit(CONFIG, &mut host).await;

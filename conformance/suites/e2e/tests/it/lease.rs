@@ -1,18 +1,8 @@
 //! When a leased sink waits for its predecessor.
 
-use std::time::{Duration, Instant};
-
 use e2e::{Host, PATIENCE, World, guest};
 
 const WAITING: &str = "for the previous lease to expire";
-
-async fn until(host: &Host, is_done: impl Fn() -> bool) {
-    let started = Instant::now();
-    while !is_done() {
-        assert!(started.elapsed() < PATIENCE, "{}", host.output());
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
-}
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the test components"]
@@ -38,8 +28,8 @@ async fn a_worker_waits_after_a_crash_but_not_after_a_clean_stop() {
     };
     let rows = || server.contents("s").map_or(0, |store| store.values.len());
 
-    let first = start(1).await;
-    until(&first, || rows() == 1).await;
+    let mut first = start(1).await;
+    first.until("one row", async |_| rows() == 1).await;
     first.terminate().unwrap();
     let stopped = first.end(PATIENCE).await.unwrap();
     assert_eq!(stopped.code, Some(0), "{}", stopped.output);
@@ -55,12 +45,12 @@ async fn a_worker_waits_after_a_crash_but_not_after_a_clean_stop() {
     let once = once.end(PATIENCE).await.unwrap();
     assert_eq!(once.code, Some(0), "{}", once.output);
 
-    let second = start(2).await;
-    until(&second, || rows() == 2).await;
+    let mut second = start(2).await;
+    second.until("two rows", async |_| rows() == 2).await;
     let output = second.kill_9().unwrap().output;
     assert!(!output.contains(WAITING), "{output}");
 
-    let third = start(3).await;
-    until(&third, || third.output().contains(WAITING)).await;
+    let mut third = start(3).await;
+    third.until_logged(WAITING).await;
     assert_eq!(rows(), 2);
 }

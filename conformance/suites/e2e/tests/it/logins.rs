@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use e2e::{World, guest};
 use event_receiver::Server;
 
-use crate::verification::{ended, logged, start, until};
+use crate::verification::{ended, start};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_health_check_revokes_no_token_and_a_worker_survives_commands_that_do() {
@@ -36,7 +36,7 @@ component = {{ file = {component:?}, cache_dir = {:?} }}\n",
     let create = "CREATE TABLE t (k int NOT NULL) WITH (RETAIN HISTORY FOR '1h')";
     world.sql(&[create]).await.unwrap();
     let mut host = start(&world, "run");
-    logged(&mut host, "caught up").await;
+    host.until_logged("caught up").await;
 
     for (key, line) in ["status --check", "status", "status"]
         .into_iter()
@@ -47,6 +47,7 @@ component = {{ file = {component:?}, cache_dir = {:?} }}\n",
         assert_eq!(read_to_string(&token).unwrap() == before, key == 0);
         let insert = format!("INSERT INTO t VALUES ({key})");
         world.sql(&[&insert]).await.unwrap();
-        until(&mut host, async |_| accepted.load(Relaxed) > key).await;
+        host.until("a new login", async |_| accepted.load(Relaxed) > key)
+            .await;
     }
 }

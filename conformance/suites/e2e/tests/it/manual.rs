@@ -10,9 +10,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::LazyLock;
-use std::time::{Duration, Instant};
 
-use e2e::{Host, PATIENCE, World};
+use e2e::{Host, PATIENCE, Wait, World};
 use mz_sink_config::Config;
 
 const PROGRAM: &str = "mz-wasm-sink";
@@ -366,7 +365,7 @@ fn command_lines_name_real_subcommands_and_flags() {
 /// Waits until a block's query returns what its `-- result:` comment says.
 async fn await_result(client: &tokio_postgres::Client, block: &str, host: &mut Host) {
     let (query, expected) = block.split_once("-- result:").unwrap();
-    let deadline = Instant::now() + PATIENCE;
+    let mut wait = Wait::new(format!("the result of {block}"));
     loop {
         let found = client.query(query, &[]).await.map(|rows| {
             let values: Vec<String> = rows.iter().map(|row| row.get(0)).collect();
@@ -375,12 +374,7 @@ async fn await_result(client: &tokio_postgres::Client, block: &str, host: &mut H
         if found.as_deref().ok() == Some(expected.trim()) {
             return;
         }
-        assert!(
-            host.runs().unwrap() && Instant::now() < deadline,
-            "{block}{found:?}\n{}",
-            host.output()
-        );
-        tokio::time::sleep(Duration::from_millis(50)).await;
+        wait.pending_on(host, found).await.unwrap();
     }
 }
 

@@ -4,9 +4,8 @@
 use std::net::TcpListener;
 use std::path::PathBuf;
 use std::process::Stdio;
-use std::time::{Duration, Instant};
 
-use e2e::{Host, PATIENCE, World, edited, guest};
+use e2e::{Host, PATIENCE, Wait, World, edited, guest};
 use reqwest::Method;
 use serde_json::Value;
 use tokio::process::{Child, Command};
@@ -91,7 +90,7 @@ impl Fixture {
 
     /// Waits until the index has exactly these values.
     async fn has(&mut self, expected: &[&str], host: Option<&Host>) {
-        let started = Instant::now();
+        let mut wait = Wait::new(format!("the values {expected:?}"));
         loop {
             let page = self.documents(Method::GET).await;
             if let Ok(page) = &page {
@@ -105,19 +104,14 @@ impl Fixture {
                 }
             }
             assert_eq!(self.server.try_wait().unwrap(), None);
-            assert!(
-                started.elapsed() < PATIENCE,
-                "{page:?}\n{}",
-                host.map(Host::output).unwrap_or_default()
-            );
-            tokio::time::sleep(Duration::from_millis(50)).await;
+            wait.pending((page, host.map(Host::output))).await.unwrap();
         }
     }
 
     async fn await_commits(&self, count: usize) {
-        let (started, mut seen) = (Instant::now(), Vec::new());
+        let mut wait = Wait::new(format!("{count} commits"));
+        let mut seen = Vec::new();
         while seen.len() <= count {
-            assert!(started.elapsed() < PATIENCE);
             seen.push(
                 self.world
                     .sql(&["SELECT checkpoint FROM sink_checkpoints"])
@@ -125,7 +119,7 @@ impl Fixture {
                     .unwrap(),
             );
             seen.dedup();
-            tokio::time::sleep(Duration::from_millis(50)).await;
+            wait.pending(&seen).await.unwrap();
         }
     }
 
@@ -313,11 +307,8 @@ async fn other_documents_survive_a_kill_a_swap_a_snapshot_a_repair_and_retiremen
     fixture.await_commits(2).await;
     let document = format!("{documents}/{}", e2e::indexes::id_of(&4.into()));
     fixture.request(Method::DELETE, &document).await.unwrap();
-    crate::verification::logged(
-        &mut host,
-        "repaired 1 row in the target, beside 3 other rows",
-    )
-    .await;
+    host.until_logged("repaired 1 row in the target, beside 3 other rows")
+        .await;
     fixture.succeeds("retire --yes").await;
     fixture.has(&["d", "x", "y", "z"], None).await;
 }

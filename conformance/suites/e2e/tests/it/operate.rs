@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use e2e::{Ended, Host, Kv, PATIENCE, Postgres, Table, World, guest};
+use e2e::{Ended, Host, Kv, PATIENCE, Postgres, Table, Wait, World, guest};
 use serde_json::{Value, json};
 
 use crate::turbopuffer_targets::asked;
@@ -127,11 +127,9 @@ async fn a_new_snapshot_replaces_the_rows_at_once_or_at_the_next_start() {
 
 /// Waits until the target has the rows of the view again.
 async fn right(postgres: &Postgres, table: &Table, host: &mut Host) {
-    let started = std::time::Instant::now();
-    while postgres.look(&[table]).await.is_err() {
-        assert!(started.elapsed() < PATIENCE, "{}", host.output());
-        assert!(host.runs().unwrap(), "{}", host.output());
-        tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+    let mut wait = Wait::new("the rows of the view");
+    while let Err(difference) = postgres.look(&[table]).await {
+        wait.pending_on(host, difference.to_string()).await.unwrap();
     }
     postgres.caught_up(&[table], host).await.unwrap();
 }

@@ -12,7 +12,7 @@ use e2e::{API_KEY_VARIABLE, Ended, World, guest};
 use emulator::{Fault, FaultRule, Match};
 use serde_json::json;
 
-use crate::verification::{ended, start, until};
+use crate::verification::{ended, start};
 
 const KEEP: &str = "run --once --other-rows keep";
 
@@ -145,7 +145,8 @@ component = {{ file = {component:?}, cache_dir = {:?} }}\n",
     async fn kill_in_snapshot(&self, line: &str) {
         self.hold_next_write();
         let mut host = start(&self.world, line);
-        until(&mut host, async |_| self.server.held() > 0).await;
+        host.until("a held request", async |_| self.server.held() > 0)
+            .await;
         host.kill_9().unwrap();
         self.server.clear_faults();
     }

@@ -1,8 +1,6 @@
 //! Two sink ids on one target: neither a takeover nor `retire` damages the successor's data.
 #![allow(clippy::unwrap_used, reason = "only tests use it")]
 
-use std::time::Instant;
-
 use e2e::{PATIENCE, Postgres, Table, World, edited, guest};
 
 use crate::operate::command;
@@ -63,11 +61,11 @@ async fn turbopuffer_sinks_with_one_namespace_keep_their_documents_apart() {
 
     let other = edited(&config, "sink_id = \"e2e\"", "sink_id = \"other\"");
     let mut second = world.host_with(&other).unwrap();
-    let started = Instant::now();
-    while command(&world, &component, "verify").await.code != Some(0) {
-        let is_waiting = second.runs().unwrap() && started.elapsed() < 3 * PATIENCE;
-        assert!(is_waiting, "{}", second.output());
-    }
+    second
+        .until("an equal target", async |_| {
+            command(&world, &component, "verify").await.code == Some(0)
+        })
+        .await;
     second.kill_9().unwrap();
     let retired = command(&world, &component, "retire -- --yes").await;
     let output = retired.assert_clean();

@@ -2,9 +2,8 @@
 #![allow(clippy::unwrap_used, reason = "only tests use it")]
 
 use std::ffi::OsStr;
-use std::time::{Duration, Instant};
 
-use e2e::{Host, PATIENCE, Postgres, Table, edited, guest};
+use e2e::{Host, PATIENCE, Postgres, Table, Wait, edited, guest};
 use tokio_postgres::SimpleQueryMessage;
 
 const COLUMNS: [(&str, &str); 2] = [("k", "int"), ("v", "text")];
@@ -36,17 +35,15 @@ async fn a_refused_row_is_a_dead_letter_and_is_written_after_all_without_the_rul
         world.sql(&[&change]).await.unwrap();
     }
     let keys = format!("SELECT coalesce(array_agg(k), '{{}}') FROM {name}");
-    let started = Instant::now();
-    while reader
-        .query_one(&keys, &[])
-        .await
-        .unwrap()
-        .get::<_, Vec<i32>>(0)
-        != [3]
-    {
-        assert!(started.elapsed() < PATIENCE, "{}", host.output());
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    host.until("only the accepted row", async |_| {
+        reader
+            .query_one(&keys, &[])
+            .await
+            .unwrap()
+            .get::<_, Vec<i32>>(0)
+            == [3]
+    })
+    .await;
     host.terminate().unwrap();
     assert_eq!(host.end(PATIENCE).await.unwrap().code, Some(0));
     let letters = std::fs::read_to_string(world.file("dead-letters.jsonl")).unwrap();
@@ -198,7 +195,7 @@ async fn counted(postgres: &Postgres, table: &Table, host: &mut Host) {
     let name = &table.name;
     let found =
         format!("SELECT frontier, k, v FROM mz_wasm_sink, {name}, generate_series(1, mz_count)");
-    let started = Instant::now();
+    let mut wait = Wait::new(format!("a commit of {time}"));
     loop {
         // One statement sees one moment of both tables. At first, they may not exist yet.
         let rows = reader.simple_query(&found).await.unwrap_or_default();
@@ -222,9 +219,7 @@ async fn counted(postgres: &Postgres, table: &Table, host: &mut Host) {
             assert_eq!(rows, expected);
             return;
         }
-        let is_late = started.elapsed() > PATIENCE || !host.runs().unwrap();
-        assert!(!is_late, "{frontier:?} {time}\n{}", host.output());
-        tokio::time::sleep(Duration::from_millis(20)).await;
+        wait.pending_on(host, frontier).await.unwrap();
     }
 }
 
@@ -244,15 +239,11 @@ async fn command(postgres: &Postgres, arguments: &[&str], succeeds: bool) -> Str
 
 /// Waits until a query returns a row.
 async fn until(postgres: &Postgres, host: &mut Host, query: &str) {
-    let (reader, started) = (postgres.connect().await.unwrap(), Instant::now());
-    while reader.query(query, &[]).await.unwrap().is_empty() {
-        assert!(
-            started.elapsed() < PATIENCE && host.runs().unwrap(),
-            "{}",
-            host.output()
-        );
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
+    let reader = postgres.connect().await.unwrap();
+    host.until(query, async |_| {
+        !reader.query(query, &[]).await.unwrap().is_empty()
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -2,8 +2,6 @@
 //! `cargo xtask soak postgres` kills workers and servers.
 #![allow(clippy::unwrap_used, reason = "only tests use it")]
 
-use std::time::{Duration, Instant};
-
 use e2e::{Host, PATIENCE, Postgres, Random, edited};
 use pg_proxy::{Action, Cut, Side, Target};
 
@@ -27,18 +25,15 @@ async fn any_message_of_a_commit_can_be_lost() {
         world.sql(&[&update]).await.unwrap();
         let reader = postgres.connect().await.unwrap();
         let read = format!("SELECT v FROM {} WHERE k = 1", a.name);
-        let started = Instant::now();
-        while reader
-            .query_one(&read, &[])
-            .await
-            .unwrap()
-            .get::<_, String>(0)
-            != format!("v{k}")
-        {
-            let is_late = started.elapsed() > PATIENCE || !host.runs().unwrap();
-            assert!(!is_late, "{}", host.output());
-            tokio::time::sleep(Duration::from_millis(2)).await;
-        }
+        host.until("the update", async |_| {
+            reader
+                .query_one(&read, &[])
+                .await
+                .unwrap()
+                .get::<_, String>(0)
+                == format!("v{k}")
+        })
+        .await;
         postgres.look(&tables).await.unwrap().unwrap().epoch
     };
     let insert = |table: &str| format!("INSERT INTO {table} VALUES (1, 'a'), (2, 'b')");

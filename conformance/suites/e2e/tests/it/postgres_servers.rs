@@ -1,8 +1,6 @@
 //! The PostgreSQL sink goes on whatever happens to its server.
 #![allow(clippy::unwrap_used, reason = "only tests use it")]
 
-use std::time::{Duration, Instant};
-
 use e2e::{Host, PATIENCE, Postgres, Table, edited};
 use postgres_server::{Cluster, Options, PgBouncer, PoolMode};
 
@@ -26,15 +24,6 @@ fn patient(postgres: &Postgres, table: &Table) -> Host {
 async fn insert(postgres: &Postgres, table: &Table, k: usize) {
     let insert = format!("INSERT INTO {} VALUES ({k}, 'v{k}')", table.name);
     postgres.world.sql(&[&insert]).await.unwrap();
-}
-
-async fn says(host: &mut Host, text: &str) {
-    let started = Instant::now();
-    while !host.output().contains(text) {
-        let goes_on = started.elapsed() < PATIENCE && host.runs().unwrap();
-        assert!(goes_on, "{text:?} is not in:\n{}", host.output());
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
 }
 
 /// When commits are lost, the sink stops, so that somebody can see it. The next one goes on.
@@ -103,13 +92,14 @@ async fn a_standby_is_written_to_when_it_was_promoted() {
     host.pause(true).unwrap();
     let last = postgres.look(&[&table]).await.unwrap();
     postgres.move_to(standby.address());
-    while postgres.look(&[&table]).await.unwrap() != last {
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
+    e2e::until("the last commit on the standby", async || {
+        postgres.look(&[&table]).await.unwrap() == last
+    })
+    .await;
     primary.kill().await.unwrap();
     host.pause(false).unwrap();
     insert(&postgres, &table, 2).await;
-    says(&mut host, "trying again").await;
+    host.until_logged("trying again").await;
     admin.batch_execute("SELECT pg_promote()").await.unwrap();
     postgres.caught_up(&[&table], &mut host).await.unwrap();
 }
@@ -129,7 +119,7 @@ async fn a_server_without_a_free_connection_is_tried_again() {
     }
     insert(&postgres, &table, 1).await;
     let mut host = patient(&postgres, &table);
-    says(&mut host, "sqlstate-53300").await;
+    host.until_logged("sqlstate-53300").await;
     drop(others);
     postgres.caught_up(&[&table], &mut host).await.unwrap();
 }
@@ -158,7 +148,7 @@ async fn privileged_a_full_disk_is_tried_again_until_there_is_space() {
         .collect();
     let insert = format!("INSERT INTO {} VALUES {}", table.name, rows.join(", "));
     postgres.world.sql(&[&insert]).await.unwrap();
-    says(&mut host, "sqlstate-53100").await;
+    host.until_logged("sqlstate-53100").await;
     owner.batch_execute("DROP TABLE other").await.unwrap();
     postgres.caught_up(&[&table], &mut host).await.unwrap();
 }
@@ -219,7 +209,7 @@ async fn the_certificate_of_the_server_may_change() {
         admin.query(end, &[database]).await.unwrap();
         insert(&postgres, &table, k).await;
         match k {
-            1 => says(&mut host, "cannot trust").await,
+            1 => host.until_logged("cannot trust").await,
             _ => drop(postgres.caught_up(&[&table], &mut host).await.unwrap()),
         }
     }

@@ -3,8 +3,7 @@
 
 use std::net::TcpListener;
 
-use e2e::kubernetes::eventually;
-use e2e::{Host, Postgres, Table, edited};
+use e2e::{Postgres, Table, edited};
 use postgres_server::{Cluster, Options};
 
 const COLUMNS: [(&str, &str); 2] = [("k", "int"), ("v", "text")];
@@ -12,14 +11,6 @@ const COLUMNS: [(&str, &str); 2] = [("k", "int"), ("v", "text")];
 async fn insert(postgres: &Postgres, table: &Table, values: &str) {
     let insert = format!("INSERT INTO {} VALUES {values}", table.name);
     postgres.world.sql(&[&insert]).await.unwrap();
-}
-
-async fn logged(host: &Host, text: &str) {
-    let check = async || {
-        let output = host.output();
-        Ok(output.contains(text).then_some(()).ok_or(output))
-    };
-    eventually(check).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -39,7 +30,7 @@ async fn after_a_switchover_the_same_worker_writes_to_the_new_primary() {
     // As with a DNS record, the address still leads to the old primary for a while.
     old.switch_over_to(&new).await.unwrap();
     insert(&postgres, &table, "(2, 'b')").await;
-    logged(&host, "read-only").await;
+    host.until_logged("read-only").await;
     postgres.move_to(new.address());
     let after = postgres.caught_up(&[&table], &mut host).await.unwrap();
     assert_eq!(after.epoch, before.epoch);
@@ -113,7 +104,7 @@ async fn a_waiting_worker_stops_with_checkpoint_lost_and_creates_no_table() {
         let hold = r#"UPDATE mz_wasm_sink SET checkpoint = replace(
             replace(checkpoint, '"nonce":"', '"nonce":"held-'), '"epoch":1,', '"epoch":2,')"#;
         owner.batch_execute(hold).await.unwrap();
-        logged(&host, "standing by").await;
+        host.until_logged("standing by").await;
         let mut remove = "DELETE FROM mz_wasm_sink".to_owned();
         if drop_table {
             remove += &format!("; DROP TABLE {}", table.name);

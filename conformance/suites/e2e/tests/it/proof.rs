@@ -1,4 +1,4 @@
-//! The comparison that the other tests rely on.
+//! The comparison and the process handling that the other tests rely on.
 
 use e2e::differences;
 
@@ -17,4 +17,13 @@ fn the_proof_sees_what_is_missing_wrong_or_too_much() {
     assert_eq!(differences(&columns, &rows[..1], &right).len(), 1);
     let wrong = [document(1, Some("b")), document(2, None)];
     assert_eq!(differences(&columns, &rows, &wrong).len(), 2);
+}
+
+#[tokio::test]
+async fn a_process_outlives_the_thread_that_started_it() {
+    let folder = e2e::folder().unwrap();
+    let path = folder.path().to_owned();
+    let start = move || e2e::Host::start_with(&["--version".as_ref()], &path).unwrap();
+    let host = std::thread::spawn(start).join().unwrap();
+    host.end(e2e::PATIENCE).await.unwrap().assert_clean();
 }

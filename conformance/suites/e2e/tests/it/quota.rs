@@ -8,7 +8,7 @@ use e2e::{Ended, World, guest};
 use emulator::{Answer, Api, Call, Fault, FaultRule, Server};
 use serde_json::{Value, json};
 
-use crate::verification::{ended, start, until};
+use crate::verification::{ended, start};
 
 #[derive(Default)]
 struct State {
@@ -199,7 +199,7 @@ async fn a_killed_webhook_repeats_only_what_was_in_flight() {
         })
     }]);
     let mut host = start(&fixture.world, "run");
-    until(&mut host, async |_| {
+    host.until("half of the snapshot", async |_| {
         let status = ended(&fixture.world, "status").await;
         status.output.contains("50 of 100 rows of an unfinished")
     })
@@ -279,7 +279,7 @@ async fn status_shows_how_much_of_a_throttled_load_is_done() {
     let fixture = Fixture::webhook().await;
     fixture.state().quota = fixture.quota;
     let mut host = start(&fixture.world, "run");
-    until(&mut host, async |_| {
+    host.until("the report of throttling", async |_| {
         let status = ended(&fixture.world, "status").await.output;
         let first = status.lines().next().unwrap_or_default();
         first.starts_with("behind")

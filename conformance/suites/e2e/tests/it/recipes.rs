@@ -6,7 +6,7 @@ use std::fs;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use e2e::{Ended, Host, World, edited};
 use serde_json::{Value, json};
@@ -75,11 +75,12 @@ impl Recipe {
         server.args(arguments.split(' ')).kill_on_drop(true);
         server.stdout(Stdio::null()).stderr(Stdio::null());
         let server = server.current_dir(self.world.file("")).spawn().unwrap();
-        let (server, started) = (self.server.insert(server), Instant::now());
-        while std::net::TcpStream::connect(("127.0.0.1", self.port)).is_err() {
-            assert!(server.try_wait().unwrap().is_none() && started.elapsed() < LIMIT);
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
+        let server = self.server.insert(server);
+        e2e::until("the server to listen", async || {
+            assert_eq!(server.try_wait().unwrap(), None);
+            std::net::TcpStream::connect(("127.0.0.1", self.port)).is_ok()
+        })
+        .await;
     }
 
     async fn request(&self, path: &str, body: Option<String>) -> String {

@@ -5,7 +5,7 @@ use std::ffi::OsStr;
 use std::fs;
 use std::path::Path;
 
-use e2e::{Directory, Ended, Host, Kv, PATIENCE, SOON};
+use e2e::{Directory, Ended, Host, Kv, PATIENCE};
 use registry_server::{Access, Fault, PASSWORD, Registry, Signer, TOKEN, USER};
 
 /// The settings of a registry that wants a password, with a folder for its files.
@@ -163,7 +163,7 @@ async fn a_name_without_a_digest_is_an_argument_that_cannot_be_used() {
     let folder = e2e::folder().unwrap();
     let arguments = ["inspect", "oci://ghcr.io/acme/kv:latest"].map(OsStr::new);
     let host = Host::start_with(&arguments, folder.path()).unwrap();
-    let ended = host.end(SOON).await.unwrap();
+    let ended = host.end(PATIENCE).await.unwrap();
     assert_eq!(ended.code, Some(2), "{}", ended.output);
     assert!(ended.output.contains("add @sha256:"), "{}", ended.output);
 }
@@ -192,12 +192,12 @@ async fn a_tenant_takes_components_only_from_its_registries_and_a_slow_one_delay
     // The registry stops to answer. Only the sink that needs it waits, and ends at once.
     server.front.add_fault("/", Fault::Silence);
     let granted = registry(&server, &signer);
-    directory.add_tenant("other", &granted).unwrap();
     let _ = server.front.seen();
-    while server.front.seen().is_empty() {
-        assert!(host.runs().unwrap(), "{}", host.output());
-        tokio::time::sleep(std::time::Duration::from_millis(10)).await;
-    }
+    directory.add_tenant("other", &granted).unwrap();
+    host.until("a request to the registry", async |_| {
+        !server.front.seen().is_empty()
+    })
+    .await;
     directory.insert(0, 2).await.unwrap();
     directory.caught_up(0, &mut host).await.unwrap();
     server.front.clear_faults();

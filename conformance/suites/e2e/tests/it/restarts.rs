@@ -50,12 +50,10 @@ async fn twenty_crashes_at_random_points_lose_and_invent_nothing() {
     ));
     let mut last = None;
     for round in 0..20 {
-        let host = world.host_with(&config).unwrap();
+        let mut host = world.host_with(&config).unwrap();
         // On a busy machine, every life could otherwise end before the snapshot is committed.
-        let started = std::time::Instant::now();
-        while round == 10 && world.target.committed().await.unwrap().is_none() {
-            assert!(started.elapsed() < e2e::PATIENCE, "{}", host.output());
-            tokio::time::sleep(Duration::from_millis(10)).await;
+        if round == 10 {
+            world.committed(0, &mut host).await.unwrap();
         }
         // Some are killed while they start, but most during writes.
         let life = Duration::from_millis(50 + random.below(700 * world.pace()));
@@ -169,10 +167,7 @@ async fn sigterm_commits_what_is_in_flight_and_ends_with_0() {
     let during = world.target.committed().await.unwrap().unwrap();
     assert!(during.frontier <= written, "the write was not held up");
     host.terminate().unwrap();
-    while !host.output().contains("again to stop immediately") {
-        assert!(host.runs().unwrap(), "{}", host.output());
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    host.until_logged("again to stop immediately").await;
     world.turbopuffer.clear_faults();
     let ended = host.end(PATIENCE).await.unwrap();
     assert_eq!(ended.code, Some(0), "{}", ended.output);
@@ -222,10 +217,7 @@ async fn a_second_signal_ends_the_run_at_once() {
     world.turbopuffer.add_faults([FaultRule::next(hang)]);
     world.faulted(1, &mut host).await.unwrap();
     host.terminate().unwrap();
-    while !host.output().contains("again to stop immediately") {
-        assert!(host.runs().unwrap(), "{}", host.output());
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    host.until_logged("again to stop immediately").await;
     host.terminate().unwrap();
     let ended = host.end(PATIENCE).await.unwrap();
     assert_eq!(ended.code, Some(128 + 15), "{}", ended.output);
@@ -277,9 +269,10 @@ async fn a_request_to_stop_ends_a_run_whose_log_nobody_reads() {
         std::fs::read_to_string(&wchan).is_ok_and(|it| it.contains("pipe_write"))
             || started.elapsed() > Duration::from_secs(10)
     };
-    while !listens() || !is_blocked() {
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    e2e::until("a blocked write to the log", async || {
+        listens() && is_blocked()
+    })
+    .await;
     let id = Pid::from_raw(run.id().try_into().unwrap());
     kill(id, Signal::SIGTERM).unwrap();
     let ended = tokio::task::spawn_blocking(move || run.wait());

@@ -4,6 +4,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use e2e::PATIENCE;
 use materialize_sim::{Column, Options, Server, Tls};
 use mz_sink_connect::{ConnectOptions, Names};
 use mz_sink_protocol::decode::Fields as _;
@@ -13,7 +14,6 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 mod connecting;
 
-const PATIENCE: Duration = Duration::from_secs(20);
 const FETCH: &str = "FETCH ALL c WITH (timeout = '600s')";
 
 type Values = Vec<Option<String>>;
@@ -247,9 +247,10 @@ async fn rows_that_came_before_an_error_are_handed_out_before_it() {
     insert(&server, 1, Some("x"));
     let mut session = subscribed(&server).await;
     session.fetch(FETCH).await.unwrap();
-    while !server.control().statements().iter().any(|sql| sql == FETCH) {
-        tokio::task::yield_now().await;
-    }
+    e2e::until("the FETCH", async || {
+        server.control().statements().iter().any(|sql| sql == FETCH)
+    })
+    .await;
     // Both messages are in transit before the first block is requested.
     server.control().drop_object("t").unwrap();
     assert_eq!(next_data(&mut session).await.unwrap().len(), 1);

@@ -164,11 +164,10 @@ async fn a_large_snapshot_is_read_within_the_budget_while_rows_and_a_column_are_
         let arguments = [&table.name, "--config", config.to_str().unwrap()];
         control.stall_slice(&table.name, Some(2)).unwrap();
         let mut tail = Tail::start(&world, &[&arguments, key].concat());
-        let started = Instant::now();
-        while !control.statements().concat().contains("= 2::uint4") {
-            assert!(started.elapsed() < PATIENCE, "no slice was requested");
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
+        e2e::until("the third slice", async || {
+            control.statements().concat().contains("= 2::uint4")
+        })
+        .await;
         insert(&world, &table, 201).await;
         // The stall could not be ended on the table's old version, so `tail` is frozen instead.
         tail.signal(Signal::SIGSTOP);

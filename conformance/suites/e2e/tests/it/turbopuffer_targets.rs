@@ -2,7 +2,7 @@
 //! deleted or created. Each error says what to do next, and the tests check that it helps.
 #![allow(clippy::unwrap_used, reason = "only tests use it")]
 
-use e2e::{API_KEY, Ended, Host, SOON, Table, World, edited, refused, small_world};
+use e2e::{API_KEY, Ended, Host, PATIENCE, Table, Wait, World, edited, refused, small_world};
 use serde_json::{Value, json};
 
 /// Sends a request that does not come from the sink.
@@ -36,7 +36,7 @@ async fn change(world: &World, table: &Table) {
 }
 
 async fn ended(host: Host) -> Ended {
-    host.end(SOON).await.unwrap()
+    host.end(PATIENCE).await.unwrap()
 }
 
 const START_AGAIN: &str = "use a new `sink_id`, or delete document `e2e` of namespace \
@@ -175,13 +175,12 @@ async fn a_deleted_namespace_ends_every_run_until_it_is_started_again() {
             new.filter_map(|document| Some(document["active"].as_str()?.to_owned()))
                 .next()
         };
-        let started = std::time::Instant::now();
+        let mut wait = Wait::new("the namespace of the new sink");
         let namespace = loop {
             if let Some(namespace) = active().await {
                 break namespace;
             }
-            assert!(started.elapsed() < SOON);
-            tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+            wait.pending(()).await.unwrap();
         };
         assert_eq!(documents(&world, &namespace).await[0]["v"], "changed");
     }

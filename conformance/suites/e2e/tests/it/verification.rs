@@ -6,7 +6,6 @@ mod pause;
 mod stopped;
 
 use std::ffi::OsStr;
-use std::time::{Duration, Instant};
 
 use e2e::{Directory, Ended, Host, PATIENCE, Postgres, Table, World, edited, guest};
 use serde_json::{Value, json};
@@ -125,21 +124,8 @@ pub async fn ended(world: &World, line: &str) -> Ended {
     start(world, line).end(PATIENCE).await.unwrap()
 }
 
-pub async fn until(host: &mut Host, condition: impl AsyncFn(&Host) -> bool) {
-    let deadline = Instant::now() + PATIENCE;
-    while !condition(host).await {
-        let is_alive = host.runs().unwrap() && Instant::now() < deadline;
-        assert!(is_alive, "{}", host.output());
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
-}
-
-pub async fn logged(host: &mut Host, text: &str) {
-    until(host, async |host| host.output().contains(text)).await;
-}
-
 async fn until_one_sink_matches(host: &mut Host, world: &World) {
-    until(host, async |_| {
+    host.until("one matching sink", async |_| {
         let sinks = ended(world, "sinks --json").await;
         sinks.output.matches("\"result\":\"matches\"").count() == 1
     })
@@ -150,7 +136,8 @@ async fn until_one_sink_matches(host: &mut Host, world: &World) {
 async fn logged_again(host: &mut Host, text: &str) {
     let count = |host: &Host| host.output().matches(text).count();
     let before = count(host);
-    until(host, async |host| count(host) > before).await;
+    host.until("another comparison", async |host| count(host) > before)
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -164,15 +151,17 @@ async fn a_worker_repairs_deleted_changed_and_added_rows_and_keeps_delivering() 
     fixture.write(json!({ "deletes": ["2"] })).await;
 
     let mut host = start(world, &format!("run {REPAIRS}"));
-    logged(&mut host, "(1 missing, 1 extra, 1 different); repairing").await;
-    logged(&mut host, "verification: repaired 3 rows").await;
+    host.until_logged("(1 missing, 1 extra, 1 different); repairing")
+        .await;
+    host.until_logged("verification: repaired 3 rows").await;
     world
         .sql(&["INSERT INTO t VALUES (4, 'four')"])
         .await
         .unwrap();
     let all = ["one", "two", "three", "four"];
-    until(&mut host, async |_| fixture.values().await == all).await;
-    logged(&mut host, MATCHES).await;
+    host.until("the repaired rows", async |_| fixture.values().await == all)
+        .await;
+    host.until_logged(MATCHES).await;
     let sinks = ended(world, "sinks --json").await;
     sinks.assert(0, &["\"last_verification\":{", "\"result\":\"matches\""]);
     assert!(!host.output().contains("tampered"), "{}", host.output());
@@ -237,9 +226,10 @@ async fn a_target_that_another_sink_has_written_is_not_repaired_and_the_metrics_
     fixture.edit_config(|it| it + "\n[admin]\nlisten = '127.0.0.1:0'\ntokens.ops.file = 'token'");
 
     let mut host = start(world, &format!("run {REPAIRS}"));
-    logged(&mut host, "and another sink has written to it").await;
+    host.until_logged("and another sink has written to it")
+        .await;
     let url = format!("{}/metrics", admin::address(&host).await);
-    until(&mut host, async |_| {
+    host.until("the metrics of the comparison", async |_| {
         let request = admin::client().get(&url).bearer_auth(admin::TOKEN);
         let metrics = request.send().await.unwrap().text().await.unwrap();
         let value = |name: &str| {
@@ -342,13 +332,13 @@ async fn a_comparison_that_cannot_run_is_reported_and_stops_nothing() {
     let world = &fixture.world;
     let refusal = materialize_sim::Failure::new("53300", "too many connections");
     let mut host = start(world, &format!("run {REPAIRS}"));
-    logged(&mut host, MATCHES).await;
+    host.until_logged(MATCHES).await;
     // The worker has its subscription already.
     world
         .control()
         .unwrap()
         .fail_statements("SUBSCRIBE", Some(refusal));
-    logged(&mut host, "the target could not be verified").await;
+    host.until_logged("the target could not be verified").await;
     world
         .sql(&["INSERT INTO t VALUES (4, 'four')"])
         .await
@@ -366,12 +356,14 @@ async fn a_worker_that_was_replaced_without_noticing_repairs_nothing() {
     let world = &fixture.world;
     let idle = format!("run {REPAIRS} --set commit.idle_interval=10min");
     let mut replaced = start(world, &idle);
-    logged(&mut replaced, MATCHES).await;
+    replaced.until_logged(MATCHES).await;
     let mut successor = start(world, "run");
-    logged(&mut successor, "claimed the sink").await;
+    successor.until_logged("claimed the sink").await;
     let epoch = fixture.epoch().await;
     fixture.tamper().await;
-    logged(&mut replaced, "nothing was written, because a worker").await;
+    replaced
+        .until_logged("nothing was written, because a worker")
+        .await;
     assert_eq!(fixture.values().await, ["tampered", "two", "three"]);
     assert_eq!(fixture.epoch().await, epoch);
 }
@@ -381,7 +373,7 @@ async fn a_crash_during_a_repair_loses_nothing() {
     let fixture = Fixture::with_history().await;
     let world = &fixture.world;
     let mut host = start(world, &format!("run {REPAIRS}"));
-    logged(&mut host, MATCHES).await;
+    host.until_logged(MATCHES).await;
     let late = Fault {
         hold: true,
         ..Fault::default()
@@ -390,7 +382,8 @@ async fn a_crash_during_a_repair_loses_nothing() {
     fixture.tamper().await;
     fixture.fail_writes(late);
     host.pause(false).unwrap();
-    until(&mut host, async |_| world.turbopuffer.held() > 0).await;
+    host.until("a held request", async |_| world.turbopuffer.held() > 0)
+        .await;
     world
         .sql(&["UPDATE t SET v = 'new' WHERE k = 1"])
         .await

@@ -26,9 +26,7 @@ pub async fn verify(world: &World, component: &Path, more: &[&str]) -> Ended {
 /// The same with `--json`: the report for the only view.
 async fn report(world: &World, component: &Path, more: &[&str]) -> Value {
     let ended = verify(world, component, &[&["--json"], more].concat()).await;
-    let line = ended.output.lines().find(|line| line.starts_with('{'));
-    let line = line.unwrap_or_else(|| panic!("no report: {}", ended.output));
-    let report: Value = serde_json::from_str(line).unwrap();
+    let report: Value = serde_json::from_str(&ended.stdout).expect(&ended.output);
     let is_right = report["is_right"].as_bool().unwrap();
     assert_eq!(ended.code, Some(i32::from(!is_right)), "{}", ended.output);
     report["views"][0].clone()

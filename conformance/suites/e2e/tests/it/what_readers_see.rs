@@ -2,12 +2,12 @@
 #![allow(clippy::unwrap_used, reason = "only tests use it")]
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::Context;
 use e2e::{
-    API_KEY, Host, Kv, Look, PATIENCE, Random, Table, Traffic, World, change, differences, edited,
-    late,
+    API_KEY, Host, Kv, Look, PATIENCE, Random, Table, Traffic, Wait, World, change, differences,
+    edited, late,
 };
 use official_clients::Language;
 use serde_json::{Value, json};
@@ -149,14 +149,13 @@ async fn while_a_batch_is_written_readers_can_see_some_of_its_rows_and_not_other
     world.sql(&[&update]).await.unwrap();
     world.held(1, &mut host).await.unwrap();
     // Now the other two requests of the batch arrive.
-    let started = Instant::now();
+    let mut wait = Wait::new("five newer rows");
     let look = loop {
         let look = world.look(&table).await.unwrap();
         if look.newer.len() >= 5 {
             break look;
         }
-        assert!(started.elapsed() < PATIENCE, "{}", host.output());
-        tokio::time::sleep(Duration::from_millis(5)).await;
+        wait.pending_on(&mut host, look.newer).await.unwrap();
     };
     assert!(look.frontier >= before.frontier);
     let values = searched(&world).await;

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use e2e::Random;
+use e2e::{Random, Wait};
 use serde_json::Value;
 
 use super::advice::Report;
@@ -41,7 +41,8 @@ impl<T: Target> Scenario<T> {
 
     /// Waits for a result that is newer than the current one.
     pub async fn next_verification(&mut self) -> Result<Value> {
-        let (earlier, started) = (self.last_verification().await, Instant::now());
+        let earlier = self.last_verification().await;
+        let mut wait = Wait::new("a comparison").within(self.options.timeout);
         loop {
             self.settle().await?;
             let last = self.last_verification().await;
@@ -49,13 +50,9 @@ impl<T: Target> Scenario<T> {
                 self.trace(format_args!("verification: {last}"));
                 return Ok(last);
             }
-            let log = self.worker.as_ref().map(|it| tail(&it.output()));
-            ensure!(
-                started.elapsed() < self.options.timeout,
-                "the worker makes no comparison\n{last}\n{}",
-                log.unwrap_or_default()
-            );
-            tokio::time::sleep(POLL).await;
+            let worker = self.worker.as_ref();
+            wait.pending((last, worker.map(|worker| tail(&worker.output()))))
+                .await?;
         }
     }
 

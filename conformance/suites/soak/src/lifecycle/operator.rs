@@ -5,7 +5,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
-use e2e::{Ended, Host};
+use e2e::{Ended, Host, Wait};
 use serde_json::Value;
 
 use super::advice::{Advice, Report};
@@ -137,7 +137,7 @@ impl<T: Target> Scenario<T> {
     ) -> Result<Option<Report>> {
         let present = source.control.frontier(sink.view)?;
         let present = present.context("the view is finished")?;
-        let started = Instant::now();
+        let mut wait = Wait::new("a worker to commit or stop").within(self.options.timeout);
         while process.runs()? {
             let status = sink.status(&process).await;
             if let Some(report) = Report::of_stopped(&status) {
@@ -147,12 +147,7 @@ impl<T: Target> Scenario<T> {
             if status["epoch"].is_u64() && status["frontier"].as_u64() > Some(present) {
                 return Ok(None);
             }
-            ensure!(
-                started.elapsed() < self.options.timeout,
-                "a worker neither commits nor stops\n{}",
-                tail(&process.output())
-            );
-            tokio::time::sleep(POLL).await;
+            wait.pending_on(&mut process, status).await?;
         }
         let report = report(&process.end(self.options.timeout).await?)?;
         self.trace(format_args!("{} stopped: {report:?}", sink.label));
@@ -165,19 +160,14 @@ impl<T: Target> Scenario<T> {
         what: &str,
         is_reported: impl Fn(&Value) -> bool,
     ) -> Result<()> {
-        let started = Instant::now();
+        let mut wait = Wait::new(format!("a report of {what}")).within(self.options.timeout);
         while let Some(worker) = &mut self.worker
             && worker.runs()?
             && let status = self.sink.status(worker).await
             && !is_reported(&status)
             && Report::of_stopped(&status).is_none()
         {
-            ensure!(
-                started.elapsed() < self.options.timeout,
-                "the sink does not report {what}\n{status}\n{}",
-                tail(&worker.output())
-            );
-            tokio::time::sleep(POLL).await;
+            wait.pending_on(worker, status).await?;
         }
         Ok(())
     }

@@ -14,12 +14,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use e2e::{Ended, Host, Random};
+use e2e::{Ended, Host, Random, Wait};
 use event_receiver::Server;
 use pg_proxy::{Action, Cut, Proxy, Target};
 use postgres_server::Database;
 use serde_json::Value;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 use tokio_postgres::Client;
 
 use super::row::{KEY, Row, VALUE};
@@ -233,15 +233,10 @@ postgres.state.url = '{state}'"
 
     /// Waits until the worker has committed a rejected row that is not written yet.
     async fn await_commit(&self, worker: &mut Host) -> Result<()> {
-        let (written, started) = (lock(&self.model).written.len(), Instant::now());
+        let written = lock(&self.model).written.len();
+        let mut wait = Wait::new("a commit").within(self.options.timeout);
         while self.committed_keys().await.len() <= written {
-            let is_alive = worker.runs()? && started.elapsed() < self.options.timeout;
-            ensure!(
-                is_alive,
-                "the worker does not commit\n{}",
-                tail(&worker.output())
-            );
-            sleep(Duration::from_millis(200)).await;
+            wait.pending_on(worker, ()).await?;
         }
         Ok(())
     }

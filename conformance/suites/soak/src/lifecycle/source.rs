@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
-use e2e::{Random, World};
+use e2e::{Random, Wait, World};
 use materialize_sim::{Column, Control};
 
 use super::row::{EXTRA, KEY, ROUNDED_DIGITS, Row, SIZE_LIMIT, VALUE};
@@ -252,8 +252,9 @@ impl Source {
     /// Waits until the timestamps of all writes so far are complete.
     pub async fn await_closed(&self) -> Result<()> {
         let written = self.frontier()?;
+        let mut wait = Wait::new(format!("a frontier after {written}"));
         while self.frontier()? <= written {
-            tokio::time::sleep(Duration::from_millis(20)).await;
+            wait.pending(()).await?;
         }
         Ok(())
     }
@@ -305,9 +306,10 @@ impl Source {
         self.create(STAGED_VIEW).await?;
         self.control.stop();
         // No session may see a mixture of the two environments.
-        while self.control.connections() > 0 {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
+        e2e::until("the end of all sessions", async || {
+            self.control.connections() == 0
+        })
+        .await;
         self.control.set_environment_id(id);
         self.control.swap_schemas("eu", "next")?;
         self.control.drop_object(STAGED_VIEW)?;

@@ -7,9 +7,8 @@ mod status;
 mod traces;
 
 use std::path::Path;
-use std::time::Duration;
 
-use e2e::{Directory, Ended, Host, Kv, PATIENCE};
+use e2e::{Directory, Ended, Host, Kv, PATIENCE, Wait};
 use reqwest::{Client, Method};
 use serde_json::{Value, json};
 
@@ -30,7 +29,7 @@ async fn command(folder: &Path, words: &str) -> Ended {
 
 /// Waits until the only sink, or the one of this name, is in a state.
 async fn is(folder: &Path, name: &str, state: &str) -> Value {
-    let started = std::time::Instant::now();
+    let mut wait = Wait::new(format!("{name} to be {state}"));
     loop {
         let listed = command(folder, "sinks --json").await.output;
         let sinks = listed
@@ -42,17 +41,13 @@ async fn is(folder: &Path, name: &str, state: &str) -> Value {
         if let Some(found) = found {
             return found;
         }
-        assert!(
-            started.elapsed() < PATIENCE,
-            "{name} is not {state}: {listed}"
-        );
-        tokio::time::sleep(Duration::from_millis(50)).await;
+        wait.pending(listed).await.unwrap();
     }
 }
 
 /// The address on which a process says that it listens.
 pub(crate) async fn address(host: &Host) -> String {
-    let started = std::time::Instant::now();
+    let mut wait = Wait::new("the address in the log");
     loop {
         if let Some((_, rest)) = host.output().split_once("health are at ") {
             return rest
@@ -62,8 +57,7 @@ pub(crate) async fn address(host: &Host) -> String {
                 .trim()
                 .to_owned();
         }
-        assert!(started.elapsed() < PATIENCE, "{}", host.output());
-        tokio::time::sleep(Duration::from_millis(20)).await;
+        wait.pending(host.output()).await.unwrap();
     }
 }
 
@@ -254,11 +248,10 @@ async fn over_http_an_operator_steers_and_a_tenant_looks() {
     }
     // Another token holds as soon as the file of the tenant has it.
     directory.add_tenant("acme", "").unwrap();
-    let started = std::time::Instant::now();
-    while get("/api/v1/sinks", "a-tenant-0123456789").await.0 != 401 {
-        assert!(started.elapsed() < PATIENCE);
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    host.until("the token to be refused", async |_| {
+        get("/api/v1/sinks", "a-tenant-0123456789").await.0 == 401
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,9 +1,8 @@
 //! The metrics, the alert rules and the dashboard in a real Prometheus.
 
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
 
-use e2e::{Directory, PATIENCE};
+use e2e::{Directory, Wait};
 use serde_json::Value;
 
 use super::{TOKEN, address, client};
@@ -38,6 +37,7 @@ pub(super) fn promtool(arguments: &[&str]) -> String {
 async fn start(directory: &Directory) -> (String, Server) {
     let config = directory.path("prometheus.yaml");
     let storage = directory.path("data");
+    let mut wait = Wait::new("Prometheus to be ready");
     loop {
         let port = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let address = port.local_addr().unwrap().to_string();
@@ -55,7 +55,7 @@ async fn start(directory: &Directory) -> (String, Server) {
             if ready.await.is_ok_and(|answer| answer.status().is_success()) {
                 return (address, server);
             }
-            tokio::time::sleep(Duration::from_millis(50)).await;
+            wait.pending(()).await.unwrap();
         }
     }
 }
@@ -120,8 +120,8 @@ async fn every_query_has_an_answer_in_a_real_prometheus() {
     let (server, _running) = start(&directory).await;
 
     let url = format!("http://{server}");
-    let ask = async |query: &str| {
-        let query = [("query", query)];
+    let ask = async |query: &str, time: &str| {
+        let query = [("query", query), ("time", time)];
         let url = reqwest::Url::parse_with_params(&format!("{url}/api/v1/query"), query).unwrap();
         let answer = client()
             .get(url)
@@ -132,27 +132,29 @@ async fn every_query_has_an_answer_in_a_real_prometheus() {
             .await
             .ok()?;
         assert_eq!(answer["status"], "success", "{query:?}: {answer}");
-        Some(answer["data"]["result"].as_array()?.len())
+        answer["data"]["result"].as_array().cloned()
     };
-    // Rates need several readings.
-    let started = Instant::now();
-    while ask("count_over_time(mz_sink_commits_total[1m]) >= 5")
-        .await
-        .unwrap_or(0)
-        < 4
-    {
-        assert!(started.elapsed() < PATIENCE, "nothing was read");
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
+    // Rates need several readings. A scrape that times out makes all series stale, so the queries
+    // below are evaluated at the time of one that has succeeded.
+    let scraped =
+        "timestamp(mz_sink_commits_total) and count_over_time(mz_sink_commits_total[1m]) >= 5";
+    let mut wait = Wait::new("five scrapes of each sink");
+    let time = loop {
+        match ask(scraped, "").await {
+            Some(sinks) if sinks.len() >= 4 => break sinks[0]["value"][1].clone(),
+            sinks => wait.pending_on(&mut host, sinks).await.unwrap(),
+        }
+    };
+    let time = time.as_str().unwrap();
     // These are about what has not happened here.
     let may_be_empty = ["retries", "dead_letters", "history_left"];
     for query in panels() {
-        let found = ask(&query).await.unwrap();
+        let found = ask(&query, time).await.unwrap().len();
         let is_sure = !may_be_empty.iter().any(|part| query.contains(part));
         assert!(found > 0 || !is_sure, "{query} finds nothing");
     }
     for (name, query) in alerts() {
-        let found = ask(&query).await.unwrap();
+        let found = ask(&query, time).await.unwrap().len();
         // The file with a mistake is the only trouble.
         assert_eq!(found, usize::from(name == "MzSinkStuck"), "{name}: {query}");
     }

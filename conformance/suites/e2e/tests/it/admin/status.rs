@@ -1,9 +1,9 @@
 //! The status of a sink whose real workers fail. The page's tests cover every state in every interface.
 
 use std::path::Path;
-use std::time::{Duration, Instant, UNIX_EPOCH};
+use std::time::UNIX_EPOCH;
 
-use e2e::{Directory, Kv, PATIENCE, World};
+use e2e::{Directory, Kv, Wait, World};
 use kv_sim::{Fault, FaultRule};
 use serde_json::Value;
 
@@ -11,7 +11,7 @@ use super::command;
 
 /// Polls `acme/s0` until `is_done`. Its lag must never claim the change at `undelivered`.
 async fn watch(folder: &Path, undelivered: u64, mut is_done: impl FnMut(&Value) -> bool) -> Value {
-    let started = Instant::now();
+    let mut wait = Wait::new("a status of acme/s0");
     loop {
         let asked = UNIX_EPOCH.elapsed().unwrap().as_millis() as u64;
         let listed = command(folder, "sinks --json").await.output;
@@ -26,8 +26,7 @@ async fn watch(folder: &Path, undelivered: u64, mut is_done: impl FnMut(&Value) 
                 return sink;
             }
         }
-        assert!(started.elapsed() < PATIENCE, "{listed}");
-        tokio::time::sleep(Duration::from_millis(50)).await;
+        wait.pending(listed).await.unwrap();
     }
 }
 
@@ -37,6 +36,7 @@ async fn the_lag_outlasts_failed_starts_and_lost_history_has_advice_that_works()
     let (world, control) = World::controlled().await.unwrap();
     let kv = Kv::with(world, "kv-rust").await.unwrap();
     let directory = Directory::with(kv, 1, 2).await.unwrap();
+    directory.seed_cache(directory.kv.component()).unwrap();
     std::fs::remove_file(directory.path("sinks/other/s0.toml")).unwrap();
     let root = directory.path("");
     let folder = root.parent().unwrap();

@@ -1,7 +1,5 @@
 //! Traces, as a collector gets them.
 
-use std::time::Instant;
-
 use e2e::{Host, Kv, PATIENCE};
 use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
 use opentelemetry_proto::tonic::trace::v1::Span;
@@ -44,13 +42,9 @@ async fn a_collector_gets_a_span_for_each_step_of_a_commit() {
     host.terminate().unwrap();
     host.end(PATIENCE).await.unwrap().assert_clean();
 
-    let started = Instant::now();
-    let spans = loop {
-        let spans = spans(&collector);
-        if spans.iter().any(|span| span.name == "snapshot") || started.elapsed() > PATIENCE {
-            break spans;
-        }
-    };
+    let has_snapshot = async || spans(&collector).iter().any(|span| span.name == "snapshot");
+    e2e::until("the span of the snapshot", has_snapshot).await;
+    let spans = spans(&collector);
     let named = |name: &str| {
         spans
             .iter()

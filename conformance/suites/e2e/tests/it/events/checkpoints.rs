@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
 
 use e2e::{Directory, Host, PATIENCE, edited, guest};
 use event_receiver::{Fault, Server};
@@ -203,6 +202,7 @@ async fn many_sinks_have_their_checkpoints_in_their_own_folders() {
         world.url(),
         receiver.url()
     );
+    directory.seed_cache(&guest("events").unwrap()).unwrap();
     directory.write("tenants/mail.toml", &tenant).unwrap();
     let mut tables = Vec::new();
     for sink in ["a", "b"] {
@@ -229,12 +229,10 @@ async fn many_sinks_have_their_checkpoints_in_their_own_folders() {
         // The sinks beside them keep their own checkpoints.
         directory.insert(0, round).await.unwrap();
         directory.caught_up(0, &mut host).await.unwrap();
-        let started = Instant::now();
-        while received(&receiver).len() < 2 * round {
-            let goes_on = started.elapsed() < PATIENCE && host.runs().unwrap();
-            assert!(goes_on, "{}", host.output());
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
+        host.until("an event of each sink", async |_| {
+            received(&receiver).len() >= 2 * round
+        })
+        .await;
         stopped(host).await;
     }
     assert_eq!(received(&receiver).len(), 4);

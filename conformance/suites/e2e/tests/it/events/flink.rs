@@ -54,7 +54,7 @@ async fn debezium_events() -> Vec<String> {
             .apply(&events.table.name, vec![(row, diff)])
             .unwrap();
         events
-            .until(&mut host, "no event", |it| it.received().len() == count)
+            .until(&mut host, "an event", |it| it.received().len() == count)
             .await;
     }
     let received = events.receiver.received().into_iter();

@@ -21,7 +21,7 @@ async fn a_chat_message_that_comes_again_has_the_same_transaction_id() {
     events.receiver.order([Fault::LoseAnswer]);
     events.insert(1).await;
     let comes_again = |_: &_| events.receiver.received().len() == 2;
-    events.until(&mut host, "no repeat", comes_again).await;
+    events.until(&mut host, "a repeat", comes_again).await;
     stopped(host).await;
 
     let [first, again] = &events.receiver.received()[..] else {

@@ -7,8 +7,6 @@ mod flink;
 mod matrix;
 mod webhook;
 
-use std::time::{Duration, Instant};
-
 use e2e::{Ended, Host, PATIENCE, Table, World, edited, guest};
 use event_receiver::Server;
 
@@ -66,17 +64,12 @@ impl Events {
             let text = std::fs::read_to_string(&file).unwrap_or_default();
             text.contains(r#""frontier":""#)
         };
-        self.until(host, "no commit", has_frontier).await;
+        self.until(host, "a commit", has_frontier).await;
     }
 
     /// Waits for something that the sink does.
     async fn until(&self, host: &mut Host, what: &str, is_done: impl Fn(&Server) -> bool) {
-        let started = Instant::now();
-        while !is_done(&self.receiver) {
-            let goes_on = started.elapsed() < PATIENCE && host.runs().unwrap();
-            assert!(goes_on, "{what}:\n{}", host.output());
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
+        host.until(what, async |_| is_done(&self.receiver)).await;
     }
 }
 

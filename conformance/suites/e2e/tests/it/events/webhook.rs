@@ -84,7 +84,7 @@ async fn a_clock_that_is_a_day_behind_is_told_and_changes_no_key() {
     let config = events.signed("");
     let mut host = events.host(&config);
     let has_all = |_: &_| events.read().len() == 1;
-    events.until(&mut host, "no event", has_all).await;
+    events.until(&mut host, "an event", has_all).await;
     host.kill_9().unwrap();
 
     // The clock of the endpoint is a day ahead of that of the host.
@@ -100,7 +100,7 @@ async fn a_clock_that_is_a_day_behind_is_told_and_changes_no_key() {
     events.receiver.refuse(|_| None);
     let mut host = events.host(&config);
     let has_all = |_: &_| events.read().len() == 2;
-    events.until(&mut host, "no second event", has_all).await;
+    events.until(&mut host, "a second event", has_all).await;
     stopped(host).await;
 }
 
@@ -118,7 +118,7 @@ async fn with_the_diff_envelope_an_update_is_two_events() {
     let update = format!("UPDATE {} SET v = 'new'", events.table.name);
     events.world.sql(&[&update]).await.unwrap();
     let count = |count| move |receiver: &Server| receiver.received().len() == count;
-    events.until(&mut host, "no update", count(3)).await;
+    events.until(&mut host, "the update", count(3)).await;
     stopped(host).await;
     let events = Record::new(&events.receiver.received()).unwrap().events;
     let mut rows: Vec<_> = events
@@ -155,7 +155,7 @@ async fn very_many_changes_of_one_key_at_one_time_arrive() {
     );
     events.world.sql(&[&insert]).await.unwrap();
     let has_all = |receiver: &Server| receiver.received().len() == ALL / EACH;
-    events.until(&mut host, "not all changes", has_all).await;
+    events.until(&mut host, "all changes", has_all).await;
     stopped(host).await;
     let record = Record::new(&events.receiver.received()).unwrap();
     assert_eq!((record.events.len(), record.repeats), (ALL, 0));
@@ -176,7 +176,7 @@ async fn events_can_come_together_and_a_snapshot_can_be_left_out() {
     );
     events.world.sql(&[&insert]).await.unwrap();
     events
-        .until(&mut host, "no events", |_| events.read().len() == 3)
+        .until(&mut host, "three events", |_| events.read().len() == 3)
         .await;
     stopped(host).await;
     let received = events.receiver.received();
@@ -228,12 +228,10 @@ async fn dead_letters_are_flagged_across_restarts_until_they_are_discarded() {
     let shows = async |state: &str| {
         let mut host = events.host(&config);
         events.committed(&mut host).await;
-        let listed = tokio::time::timeout(e2e::PATIENCE, async {
-            while !command("sinks").await.contains(&format!("  {state}")) {
-                tokio::time::sleep(std::time::Duration::from_millis(50)).await;
-            }
-        });
-        listed.await.expect(state);
+        host.until(&format!("the state {state}"), async |_| {
+            command("sinks").await.contains(&format!("  {state}"))
+        })
+        .await;
         stopped(host).await;
     };
     shows("degraded").await;
@@ -261,13 +259,13 @@ async fn the_log_sums_up_rejected_rows_and_says_when_an_outage_has_ended() {
     events.world.sql(&[&insert]).await.unwrap();
     let config = events.config("max_bytes = 1000", CHECKPOINT);
     let mut host = events.host(&edited(&config, "attempts = 10", "attempts = 1000"));
-    crate::serve::says(&mut host, "40 more rows were not delivered").await;
+    host.until_logged("40 more rows were not delivered").await;
 
     events.receiver.refuse(|_| Some(503));
     events.insert(50).await;
-    crate::serve::says(&mut host, "trying again").await;
+    host.until_logged("trying again").await;
     events.receiver.refuse(|_| None);
-    crate::serve::says(&mut host, "recovered: committing again after").await;
+    host.until_logged("recovered: committing again after").await;
     let log = stopped(host).await.output;
     assert_eq!(log.matches("a row was not delivered").count(), 10, "{log}");
 }

@@ -4,7 +4,7 @@ use std::fs;
 
 use e2e::PATIENCE;
 
-use super::{CONFIG, Shell, until};
+use super::{CONFIG, Shell};
 
 impl Shell {
     fn copy_component(&self, name: &str) {
@@ -34,7 +34,7 @@ async fn the_readme_runs_a_component_in_an_empty_folder() {
         })
         .unwrap();
     let mut host = shell.start(&command.replace("http://127.0.0.1:7070", &store.url()));
-    until(&mut host, async || {
+    host.until("the row", async |_| {
         store
             .contents("items")
             .is_some_and(|it| it.values.values().any(|row| row.get().contains("\"tea\"")))

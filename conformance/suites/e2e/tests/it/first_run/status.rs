@@ -5,7 +5,7 @@ use std::time::Duration;
 use e2e::{Host, PATIENCE};
 use event_receiver::{Fault, Server};
 
-use super::{Shell, until};
+use super::Shell;
 
 impl Shell {
     /// Checks the first line of `status --check` and its exit code, and returns the second line.
@@ -23,7 +23,7 @@ impl Shell {
 
     async fn caught_up(&self, sink: &str) -> Host {
         let mut host = self.start(&format!("run {sink}"));
-        crate::serve::says(&mut host, "caught up").await;
+        host.until_logged("caught up").await;
         host
     }
 }
@@ -102,7 +102,7 @@ async fn a_dropped_view_is_named_at_once() {
         .await
         .unwrap();
     shell.status(sink, 1, "stuck", "totals was dropped").await;
-    until(&mut host, async || {
+    host.until("the report of the dropped view", async |_| {
         shell.expect("sinks", 0, "").await.contains("dropped")
     })
     .await;
@@ -122,8 +122,9 @@ async fn a_body_that_never_ends_matters_only_if_a_setting_reads_it() {
     let mut host = shell.start(&format!(
         "{run} --sink-id b --set sink.failure.field=/error --set limits.http_timeout=1s"
     ));
-    until(&mut host, async || receiver.received().len() > 1).await;
-    crate::serve::says(&mut host, "but its body did not end").await;
+    host.until("a second event", async |_| receiver.received().len() > 1)
+        .await;
+    host.until_logged("but its body did not end").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::{CONFIG, Shell, until};
+use super::{CONFIG, Shell};
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long-running"]
@@ -53,7 +53,7 @@ async fn an_event_sink_switches_with_a_snapshot_and_keeps_its_keys_and_dead_lett
     shell.expect("run --typed-values", 1, refusal).await;
     shell.expect("resnapshot --typed-values --yes", 0, "").await;
     let mut host = shell.start("run --typed-values");
-    until(&mut host, async || last() != text).await;
+    host.until("a typed event", async |_| last() != text).await;
     host.kill_9().unwrap();
     shell.expect("run --typed-values --once", 0, "").await;
     let row =

@@ -2,7 +2,7 @@
 
 use std::io::{BufRead as _, BufReader, Write as _};
 
-use e2e::edited;
+use e2e::{Wait, edited};
 
 use super::{Kit, dev, says};
 
@@ -88,15 +88,14 @@ async fn dev_starts_with_the_table_and_its_example_row_reaches_the_target() {
         line.starts_with("  INSERT INTO shop.sales.orders") || line.contains("`rows;`")
     });
     writeln!(input, "{}", insert.unwrap()).unwrap();
-    let deadline = std::time::Instant::now() + e2e::PATIENCE;
+    let mut wait = Wait::new("the example row");
     loop {
         writeln!(input, "rows;").unwrap();
         let line = lines.next().unwrap();
         if line.contains(r#""total":"1.25""#) {
             break;
         }
-        assert!(std::time::Instant::now() < deadline, "{line}");
-        tokio::time::sleep(std::time::Duration::from_millis(50)).await;
+        wait.pending(line).await.unwrap();
     }
     drop(input);
     says(&dev::end(session).await, 0, &[]);

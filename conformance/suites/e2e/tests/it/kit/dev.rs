@@ -3,9 +3,8 @@
 use std::io::Write as _;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
 
-use e2e::{Ended, PATIENCE, Postgres, edited, guest, program};
+use e2e::{Ended, PATIENCE, Postgres, Wait, edited, guest, program};
 
 use super::{EVENTS, KV, Kit, says};
 
@@ -40,10 +39,9 @@ pub(super) async fn end(dev: Child) -> Ended {
         .await
         .unwrap()
         .unwrap();
-    Ended {
-        code: ended.status.code(),
-        output: String::from_utf8([ended.stdout, ended.stderr].concat()).unwrap(),
-    }
+    let [stdout, stderr] =
+        [ended.stdout, ended.stderr].map(|bytes| String::from_utf8(bytes).unwrap());
+    Ended::new(ended.status.code(), stdout, stderr)
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -78,7 +76,7 @@ async fn a_live_table_and_its_worker_are_not_disturbed() {
             .first()
             .map(|row| row.get::<_, String>(0))
     };
-    let started = Instant::now();
+    let mut wait = Wait::new("the row of `dev`");
     loop {
         if let Some(name) = own_table().await
             && reader
@@ -88,10 +86,10 @@ async fn a_live_table_and_its_worker_are_not_disturbed() {
         {
             break;
         }
-        if started.elapsed() > PATIENCE || dev.try_wait().unwrap().is_some() {
+        if dev.try_wait().unwrap().is_some() {
             panic!("{}", end(dev).await.output);
         }
-        tokio::time::sleep(Duration::from_millis(20)).await;
+        wait.pending(()).await.unwrap();
     }
     let target = format!("REAL PostgreSQL server {}", postgres.proxy.address());
     dev.stdin.as_mut().unwrap().write_all(b"rows;\n").unwrap();
@@ -134,15 +132,13 @@ async fn a_target_that_ignores_the_sink_id_is_refused_when_it_is_in_use() {
         "kv-rust",
         &format!("materialize.url = '{}'\n{config}", world.url()),
     );
-    let host = e2e::Host::start_component(&kit.component, &kit.file("kit.toml")).unwrap();
-    let started = Instant::now();
-    while server
-        .contents("kit")
-        .is_none_or(|store| store.values.is_empty())
-    {
-        assert!(started.elapsed() < PATIENCE, "{}", host.output());
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    let mut host = e2e::Host::start_component(&kit.component, &kit.file("kit.toml")).unwrap();
+    host.until("a stored value", async |_| {
+        server
+            .contents("kit")
+            .is_some_and(|store| !store.values.is_empty())
+    })
+    .await;
     host.terminate().unwrap();
     host.end(PATIENCE).await.unwrap();
 

@@ -94,9 +94,7 @@ impl Kit {
     /// The same with `--json`: the tests with a finding.
     async fn findings(&self, arguments: &[&str]) -> Vec<Value> {
         let ended = self.run(&[&["--json"], arguments].concat()).await;
-        let mut lines = ended.output.lines();
-        let text = lines.find(|line| line.starts_with('{')).unwrap_or_default();
-        let json: Value = serde_json::from_str(text).unwrap_or_else(|_| panic!("{}", ended.output));
+        let json: Value = serde_json::from_str(&ended.stdout).expect(&ended.output);
         let tests = json["tests"].as_array().unwrap().iter();
         let findings: Vec<_> = tests.filter(|test| !test["finding"].is_null()).collect();
         assert_eq!(

@@ -106,10 +106,8 @@ async fn what_a_sink_cannot_remove_is_listed() {
         "_items\n",
     ];
     super::says(&kit.run(&only).await, 0, &listed);
-    let output = kit.run(&[&only[..], &["--json"]].concat()).await.output;
-    // On a busy machine, a line of progress from standard error comes first.
-    let json = output.trim_start_matches("compiling the component...\n");
-    let json: serde_json::Value = serde_json::from_str(json).expect(&output);
+    let ended = kit.run(&[&only[..], &["--json"]].concat()).await;
+    let json: serde_json::Value = serde_json::from_str(&ended.stdout).expect(&ended.output);
     let left = json["left"].as_array().unwrap();
     assert_eq!(left.len(), 2);
     for run in left {

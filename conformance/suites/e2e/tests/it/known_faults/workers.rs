@@ -1,9 +1,9 @@
 //! Faults in which workers lost, repeated or invented rows, or never recovered.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::Context;
-use e2e::{Host, SOON, component, edited, late, small_world};
+use e2e::{Host, PATIENCE, component, edited, late, small_world};
 use materialize_sim::Failure;
 use serde_json::json;
 
@@ -46,7 +46,7 @@ async fn a_key_of_two_rows_ends_neither_the_run_nor_the_next_ones() {
         let now = world.now(&table).await.unwrap();
         world.committed(now, &mut host).await.unwrap();
         host.terminate().unwrap();
-        host.end(SOON).await.unwrap().assert_clean();
+        host.end(PATIENCE).await.unwrap().assert_clean();
     }
     world
         .sql(&[&format!("DELETE FROM {t} WHERE k = 2")])
@@ -123,13 +123,9 @@ async fn a_batch_that_the_target_refused_is_not_committed_by_a_clean_end() {
     let changed = world.read_time(&table).await.unwrap();
     host.terminate().unwrap();
     // The request to stop arrives before the response.
-    let started = Instant::now();
-    while !host.output().contains("again to stop immediately") {
-        assert!(started.elapsed() < SOON, "{}", host.output());
-        tokio::time::sleep(Duration::from_millis(2)).await;
-    }
+    host.until_logged("again to stop immediately").await;
     world.turbopuffer.clear_faults();
-    let ended = host.end(SOON).await.unwrap();
+    let ended = host.end(PATIENCE).await.unwrap();
     assert_eq!(ended.code, Some(1), "{}", ended.output);
     let committed = world.target.committed().await.unwrap().unwrap();
     assert!(committed.frontier <= changed, "{before} {committed:?}");
@@ -140,7 +136,7 @@ async fn a_batch_that_the_target_refused_is_not_committed_by_a_clean_end() {
 #[tokio::test]
 async fn sigterm_does_not_wait_for_the_next_commit_to_be_due() {
     let (world, table, config) = small_world().await.unwrap();
-    let rare = edited(&config, "[commit]", "[commit]\ninterval = \"60s\"");
+    let rare = edited(&config, "[commit]", "[commit]\ninterval = \"1h\"");
     let mut host = world.host_with(&rare).unwrap();
     // The first commit is the snapshot.
     world.committed(0, &mut host).await.unwrap();
@@ -148,9 +144,13 @@ async fn sigterm_does_not_wait_for_the_next_commit_to_be_due() {
         .sql(&[&format!("INSERT INTO {} VALUES (2, 'b')", table.name)])
         .await
         .unwrap();
-    tokio::time::sleep(Duration::from_millis(200)).await;
+    host.until("the second row to be read", async |_| {
+        let sinks = crate::verification::ended(&world, "sinks --json").await;
+        sinks.stdout.contains(r#""changes_read":2,"#)
+    })
+    .await;
     host.terminate().unwrap();
-    host.end(SOON).await.unwrap().assert_clean();
+    host.end(PATIENCE).await.unwrap().assert_clean();
     let mut host = world.host_with(&config).unwrap();
     world.caught_up(&table, &mut host).await.unwrap();
 }
@@ -182,7 +182,7 @@ async fn what_succeeds_at_once_is_sent_once_and_one_bad_row_costs_only_itself() 
     assert_eq!(keys, [1, 2, 4]);
     host.terminate().unwrap();
     let output = host
-        .end(SOON)
+        .end(PATIENCE)
         .await
         .context("the end")
         .unwrap()
@@ -225,6 +225,6 @@ async fn a_target_that_stands_still_does_not_make_the_server_cut_off_a_slow_clie
     world.turbopuffer.clear_faults();
     world.caught_up(&table, &mut host).await.unwrap();
     host.terminate().unwrap();
-    let output = host.end(SOON).await.unwrap().assert_clean();
+    let output = host.end(PATIENCE).await.unwrap().assert_clean();
     assert!(output.contains("fell_behind=0"), "{output}");
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use e2e::{Host, Kv, PATIENCE, Random, Table, Traffic, change};
+use e2e::{Host, Kv, PATIENCE, Random, Table, Traffic, change, edited};
 use kv_sim::{Fault, FaultRule};
 
 use super::in_each_language;
@@ -35,6 +35,12 @@ async fn killed_between_any_two_requests_the_next_worker_goes_on(component: &str
         traffic.clone(),
     );
     let writer = tokio::spawn(changes);
+    // The worker must still be retrying when it is killed, however late that is.
+    let config = edited(
+        &kv.config(&table).unwrap(),
+        "attempts = 10",
+        "attempts = 1000",
+    );
     let mut frontier = 0;
     for _ in 0..kills {
         // From this request on, there are no responses. This request may still be applied.
@@ -53,7 +59,7 @@ async fn killed_between_any_two_requests_the_next_worker_goes_on(component: &str
         let before = kv.server.faulted();
         kv.server
             .add_faults([rule(1, last), rule(u64::MAX, Fault::Cut)]);
-        let mut host = kv.host(&table).unwrap();
+        let mut host = kv.host_with(&config).unwrap();
         kv.faulted(before, &mut host).await.unwrap();
         let ended = host.kill_9().unwrap();
         assert_eq!(ended.code, None, "it ended by itself: {}", ended.output);

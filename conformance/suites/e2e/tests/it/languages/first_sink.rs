@@ -2,7 +2,6 @@
 
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
 
 use e2e::{Host, PATIENCE, World, edited};
 
@@ -98,7 +97,8 @@ async fn follow(page: &str, start: &Path, test_options: &[&str]) -> PathBuf {
             }
             ["mz-wasm-sink", "emulate", name, "&"] => {
                 let mut host = spawn(&["emulate", name, "--listen", "127.0.0.1:0"]);
-                until(&mut host, async |host| host.output().contains('\n')).await;
+                host.until("the first line", async |host| host.output().contains('\n'))
+                    .await;
                 let url = host.output().split(' ').nth(2).unwrap().to_owned();
                 replace_in_config(&directory, "http://127.0.0.1:7070", &url);
                 emulator = Some((host, url));
@@ -108,11 +108,16 @@ async fn follow(page: &str, start: &Path, test_options: &[&str]) -> PathBuf {
         }
     }
     let ((emulator, url), mut sink) = (emulator.unwrap(), sink.unwrap());
-    until(&mut sink, async |_| {
+    // `run` first compiles the component, which takes minutes on a busy machine.
+    let mut wait = e2e::Wait::new("the row").within(BUILD);
+    loop {
         let stored = reqwest::get(format!("{url}/stores/my-sink")).await.unwrap();
-        (stored.text().await.unwrap() + &emulator.output()).contains("\"tea\"")
-    })
-    .await;
+        let seen = stored.text().await.unwrap() + &emulator.output();
+        if seen.contains("\"tea\"") {
+            break;
+        }
+        wait.pending_on(&mut sink, seen).await.unwrap();
+    }
     sink.terminate().unwrap();
     sink.end(PATIENCE).await.unwrap().assert_clean();
     replace_in_config(&directory, &url, "http://127.0.0.1:7070");
@@ -123,16 +128,6 @@ fn replace_in_config(project: &Path, from: &str, to: &str) {
     let file = project.join("mz-wasm-sink.toml");
     let config = std::fs::read_to_string(&file).unwrap();
     std::fs::write(file, config.replace(from, to)).unwrap();
-}
-
-async fn until(host: &mut Host, is_done: impl AsyncFn(&Host) -> bool) {
-    let started = Instant::now();
-    while !is_done(host).await {
-        // `run` first compiles the component, which takes minutes on a busy machine.
-        assert!(started.elapsed() < BUILD, "{}", host.output());
-        assert!(host.runs().unwrap(), "{}", host.output());
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
 }
 
 /// Neither a run's files nor a changed configuration make `test` build the component again.

@@ -2,7 +2,6 @@
 
 use std::path::Path;
 use std::process::Command;
-use std::time::{Duration, Instant};
 
 use e2e::{Host, Kv, PATIENCE, Table, World, edited, guest};
 use kv_sim::{Fault, FaultRule};
@@ -26,15 +25,6 @@ fn spawn(world: &World, component: &Path, config: &str, command: &str) -> Host {
     let mut arguments: Vec<_> = command.split(' ').map(AsRef::as_ref).collect();
     arguments.extend([component.as_os_str(), "--config".as_ref(), file.as_os_str()]);
     Host::start_with(&arguments, &world.file("")).unwrap()
-}
-
-async fn until(host: &mut Host, is_done: impl AsyncFn(&Host) -> bool) {
-    let started = Instant::now();
-    while !is_done(host).await {
-        assert!(started.elapsed() < PATIENCE, "{}", host.output());
-        assert!(host.runs().unwrap(), "{}", host.output());
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
 }
 
 async fn table(world: &World) -> Table {
@@ -124,12 +114,14 @@ async fn the_official_turbopuffer_client_writes_reads_and_retires() {
         page["rows"].as_array().map(Vec::len)
     };
     let mut host = spawn(&world, &component, &config, "run");
-    until(&mut host, async |_| count().await == Some(3)).await;
+    host.until("three rows", async |_| count().await == Some(3))
+        .await;
     let delete = format!("DELETE FROM {} WHERE k = 3", table.name);
     world.sql(&[&delete]).await.unwrap();
-    until(&mut host, async |_| count().await == Some(2)).await;
+    host.until("two rows", async |_| count().await == Some(2))
+        .await;
     let is_maintained = async |host: &Host| host.output().contains("maintained at a bigint");
-    until(&mut host, is_maintained).await;
+    host.until("maintenance", is_maintained).await;
     host.terminate().unwrap();
     host.end(PATIENCE).await.unwrap().assert_clean();
     for command in ["verify", "retire --yes"] {
@@ -160,7 +152,10 @@ async fn a_request_for_each_row_stays_within_the_limits_and_leaks_no_handles() {
     let rows = if e2e::is_full() { 60_000 } else { 1200 };
     let mut host = plain(&kv, "each", rows, "handles = 100\nhttp_exchanges = 50").await;
     for step in 1..=10 {
-        until(&mut host, async |_| stored(&kv).len() >= step * rows / 10).await;
+        host.until("a tenth of the rows", async |_| {
+            stored(&kv).len() >= step * rows / 10
+        })
+        .await;
     }
     host.terminate().unwrap();
     let output = host.end(PATIENCE).await.unwrap().assert_clean();
@@ -183,7 +178,7 @@ async fn a_write_that_may_have_lost_rows_fails_and_its_error_quotes_none() {
         let kv = Kv::start(LIBRARIES).await.unwrap();
         kv.server.add_faults([rule("/stores", unavailable)]);
         let mut host = plain(&kv, client, 2, "").await;
-        until(&mut host, async |host| host.output().contains(says)).await;
+        host.until_logged(says).await;
         let output = host.output();
         assert!(output.contains("trying again"), "{output}");
         assert!(!output.contains("\"k\":77"), "{output}");
@@ -204,7 +199,8 @@ async fn a_write_that_may_have_lost_rows_fails_and_its_error_quotes_none() {
 async fn the_short_form_rejects_a_single_row() {
     let kv = Kv::start(LIBRARIES).await.unwrap();
     let mut host = plain(&kv, "rejects", 3, "").await;
-    until(&mut host, async |_| stored(&kv).len() == 2).await;
+    host.until("two rows", async |_| stored(&kv).len() == 2)
+        .await;
     host.terminate().unwrap();
     let output = host.end(PATIENCE).await.unwrap().assert_clean();
     assert!(output.contains("dead_letters=1"), "{output}");
@@ -236,7 +232,8 @@ async fn the_host_signs_the_requests_of_aws_clients() {
         &format!("http = [{{ url = \"{url}\", headers = [\"x-amz-*\"] }}]"),
     );
     let mut host = spawn(&world, &component, &config, "run");
-    until(&mut host, async |_| receiver.received().len() >= 7).await;
+    host.until("seven requests", async |_| receiver.received().len() >= 7)
+        .await;
     host.terminate().unwrap();
     let output = host.end(PATIENCE).await.unwrap().assert_clean();
     assert!(output.contains("retries=0 "), "{output}");
@@ -277,7 +274,7 @@ async fn the_failures_of_fetch_become_errors_of_the_contract() {
         } else {
             let says = [code, "trying again", "sink-retryable"];
             let is_retried = async |host: &Host| says.iter().all(|it| host.output().contains(it));
-            until(&mut host, is_retried).await;
+            host.until("a retry", is_retried).await;
         }
     }
 }
@@ -304,7 +301,8 @@ async fn slow_a_component_built_with_the_defaults_of_componentize_js_runs() {
     let config = config(&kv.world, &component, &table, &url, &sink);
     let mut host = spawn(&kv.world, &component, &config, "run");
     let row = r#"{"k":"9007199254740993","v":-0.0}"#;
-    until(&mut host, async |_| stored(&kv).concat().contains(row)).await;
+    host.until("the row", async |_| stored(&kv).concat().contains(row))
+        .await;
     let output = host.output();
     assert!(output.contains("opened without the SDK"), "{output}");
 }

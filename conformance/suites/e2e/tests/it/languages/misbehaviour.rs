@@ -1,8 +1,6 @@
 //! Whatever a guest does in any of its calls, the program ends with one clear line that contains no
 //! secret, and commits nothing.
 
-use std::time::Duration;
-
 use e2e::{Ended, Host, PATIENCE, Table, World, edited, guest};
 use tokio::task::JoinSet;
 
@@ -117,10 +115,7 @@ async fn an_error_in_close_does_not_undo_a_clean_end() {
         let config = config(&world, component, &table, &("close", "error", ""));
         std::fs::write(&file, config).unwrap();
         let mut host = Host::start_component(&guest(component).unwrap(), &file).unwrap();
-        while !host.output().contains("subscribing") {
-            assert!(host.runs().unwrap(), "{}", host.output());
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
+        host.until_logged("subscribing").await;
         host.terminate().unwrap();
         let ended = host.end(PATIENCE).await.unwrap();
         assert_eq!(ended.code, Some(0), "{}", ended.output);
@@ -133,13 +128,13 @@ async fn each_is_told(component: &'static str, cases: &'static [Case]) {
     let insert = format!("INSERT INTO {} VALUES (1, 'a')", table.name);
     world.sql(&[&insert]).await.unwrap();
     let mut runs = JoinSet::new();
-    for (index, case) in cases.iter().enumerate() {
+    for (index, case) in e2e::share(cases).enumerate() {
         let file = world.file(&format!("{index}.toml"));
         std::fs::write(&file, config(&world, component, &table, case)).unwrap();
         let component = guest(component).unwrap();
         runs.spawn(async move {
             let host = Host::start_component(&component, &file).unwrap();
-            (case, host.end(Duration::from_secs(60)).await.unwrap())
+            (case, host.end(PATIENCE).await.unwrap())
         });
         // A small machine can run three programs at the same time.
         if runs.len() == 3 {

@@ -2,7 +2,6 @@
 //! the first two as these examples.
 
 use std::ffi::OsStr;
-use std::time::{Duration, Instant};
 
 use e2e::{Ended, Host, Kv, PATIENCE, edited};
 use serde_json::json;
@@ -21,12 +20,7 @@ async fn command(kv: &Kv, config: &str, name: &str, flags: &[&str]) -> Ended {
 
 /// Waits until the program has printed `text`, and returns all its output.
 pub(super) async fn output_with(host: &mut Host, text: &str) -> String {
-    let started = Instant::now();
-    while !host.output().contains(text) {
-        assert!(started.elapsed() < PATIENCE, "{}", host.output());
-        assert!(host.runs().unwrap(), "{}", host.output());
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
+    host.until_logged(text).await;
     host.output()
 }
 

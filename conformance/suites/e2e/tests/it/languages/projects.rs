@@ -2,9 +2,9 @@
 
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use e2e::{Ended, Host, PATIENCE, World, edited, projects};
+use e2e::{Ended, Host, World, edited, projects};
 
 /// The first build compiles the SDK and all its dependencies.
 pub(super) const BUILD: Duration = Duration::from_secs(1500);
@@ -200,8 +200,10 @@ async fn a_panic_is_logged(project: &Path) {
     let built = build(project).await;
     assert_eq!(built.code, Some(0), "{}", built.output);
     let mut run = Run::start(project, "my-sink").await;
-    run.until(|_, output| output.contains("src/lib.rs:") && output.contains("no text"))
-        .await;
+    run.until("the panic", |_, output| {
+        output.contains("src/lib.rs:") && output.contains("no text")
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -316,7 +318,7 @@ async fn are_told(project: &Path, mistakes: &[Mistake]) {
 
 async fn writes_items(project: &Path, name: &str) -> Run {
     let mut run = Run::start(project, name).await;
-    run.until(|store, _| {
+    run.until("the rows", |store, _| {
         let contents = store.contents(name).unwrap_or_default();
         let row = contents.values.get("items/[\"1\"]");
         row.is_some_and(|row| row.get() == r#"{"id":1,"name":"tea"}"#)
@@ -326,16 +328,16 @@ async fn writes_items(project: &Path, name: &str) -> Run {
 }
 
 async fn verifies_and_retires(project: &Path) {
-    let Run { world, store, host } = writes_items(project, "my-sink").await;
+    let Run {
+        world,
+        store,
+        mut host,
+    } = writes_items(project, "my-sink").await;
     let is_committed = || {
         let values = store.contents("my-sink").unwrap().values;
         !values["checkpoint"].get().contains(r#"frontier\":null"#)
     };
-    let started = Instant::now();
-    while !is_committed() {
-        assert!(started.elapsed() < PATIENCE, "{}", host.output());
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
+    host.until("a commit", async |_| is_committed()).await;
     host.kill_9().unwrap();
     let (component, config) = (
         project.join("my-sink.wasm"),
@@ -380,13 +382,10 @@ impl Run {
     }
 
     /// Waits until this is true for the contents of the target and the output of the program.
-    async fn until(&mut self, is_true: impl Fn(&kv_sim::Server, &str) -> bool) {
-        let started = Instant::now();
-        while !is_true(&self.store, &self.host.output()) {
-            assert!(started.elapsed() < PATIENCE, "{}", self.host.output());
-            assert!(self.host.runs().unwrap(), "{}", self.host.output());
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
+    async fn until(&mut self, event: &str, is_true: impl Fn(&kv_sim::Server, &str) -> bool) {
+        self.host
+            .until(event, async |host| is_true(&self.store, &host.output()))
+            .await;
     }
 }
 

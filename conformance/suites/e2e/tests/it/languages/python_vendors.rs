@@ -5,7 +5,6 @@ use std::net::{TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
 
 use e2e::{API_KEY, Host, PATIENCE, Table, World};
 use rustls::pki_types::PrivateKeyDer;
@@ -38,15 +37,17 @@ async fn slow_python_vendor_clients_deliver_rows_and_their_errors_are_classified
 
         server.respond_with(Some(503));
         let mut host = run.start();
-        until(&mut host, |output| output.contains("status 503")).await;
+        host.until_logged("status 503").await;
         server.respond_with(None);
-        until(&mut host, |output| output.contains("maybe-sent")).await;
+        host.until_logged("maybe-sent").await;
         server.respond_with(Some(200));
         let is_delivered = |row| server.requests().iter().any(|it| it.contains(row));
-        until(&mut host, |_| is_delivered("canary-row")).await;
+        host.until("the first row", async |_| is_delivered("canary-row"))
+            .await;
         // The second batch is sent only after the first has committed.
         run.insert("2, 'second-row'").await;
-        until(&mut host, |_| is_delivered("second-row")).await;
+        host.until("the second row", async |_| is_delivered("second-row"))
+            .await;
         for request in server.requests() {
             assert!(request.contains(credentials), "{request}");
             assert!(!request.contains("aws-chunked"), "{request}");
@@ -57,8 +58,9 @@ async fn slow_python_vendor_clients_deliver_rows_and_their_errors_are_classified
     let run = Run::new(&component, "pinned").await;
     run.server.respond_with(Some(200));
     let mut host = run.start();
-    until(&mut host, |output| output.contains("set `ca_file`")).await;
-    until(&mut host, |_| !run.server.requests().is_empty()).await;
+    host.until_logged("set `ca_file`").await;
+    host.until("a request", async |_| !run.server.requests().is_empty())
+        .await;
 }
 
 fn build() -> PathBuf {
@@ -80,15 +82,6 @@ fn build() -> PathBuf {
     let warnings = run(build.env("PYTHONPATH", root.join("guest-sdk/python/src")));
     assert_eq!(warnings, "");
     component
-}
-
-async fn until(host: &mut Host, is_true: impl Fn(&str) -> bool) {
-    let started = Instant::now();
-    while !is_true(&host.output()) {
-        assert!(started.elapsed() < PATIENCE, "{}", host.output());
-        assert!(host.runs().unwrap(), "{}", host.output());
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
 }
 
 /// A table with one row, a server, and the configuration that connects them with one client.

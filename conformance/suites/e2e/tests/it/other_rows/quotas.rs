@@ -3,7 +3,7 @@
 use e2e::indexes::Quirks;
 
 use super::{Fixture, KEEP};
-use crate::verification::{logged, start};
+use crate::verification::start;
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the test components"]
@@ -22,7 +22,7 @@ async fn an_exhausted_daily_quota_fails_the_write_with_its_wait() {
     let fixture = Fixture::new(Quirks::default()).await;
     let run = "run --other-rows replace --set limits.http_rate=1/day";
     let mut host = start(&fixture.world, run);
-    logged(&mut host, "`limits.http_rate` is exhausted").await;
-    logged(&mut host, "wait=1h").await;
+    host.until_logged("`limits.http_rate` is exhausted").await;
+    host.until_logged("wait=1h").await;
     assert_eq!(fixture.keys("main"), "");
 }

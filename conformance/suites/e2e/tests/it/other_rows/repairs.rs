@@ -6,7 +6,7 @@ use e2e::indexes::{NOTE, Quirks, id_of};
 use serde_json::json;
 
 use super::{Fixture, KEEP};
-use crate::verification::{logged, start, until};
+use crate::verification::start;
 
 const REPLACE: &str = "run --once --other-rows replace";
 
@@ -114,7 +114,8 @@ async fn a_repair_is_not_reported_as_done_if_other_rows_differ_after_it() {
     fixture.remove("a");
     fixture.hold_next_write();
     let mut host = start(&fixture.world, KEEP);
-    until(&mut host, async |_| fixture.server.held() > 0).await;
+    host.until("a held request", async |_| fixture.server.held() > 0)
+        .await;
     fixture.remove("b");
     fixture.server.clear_faults();
     host.end(e2e::PATIENCE)
@@ -166,7 +167,7 @@ async fn a_listing_that_lags_is_no_difference() {
         &fixture.world,
         &format!("{KEEP} --set verify.settle_time=20s"),
     );
-    logged(&mut host, "to list its latest changes").await;
+    host.until_logged("to list its latest changes").await;
     fixture.indexes.state().quirks.lag = Duration::ZERO;
     host.end(e2e::PATIENCE)
         .await
@@ -184,12 +185,12 @@ async fn a_comparison_during_which_writes_are_throttled_is_reported_and_postpone
     .await;
     let run = "run --other-rows keep --set verify.interval=24h --set verify.settle_time=30s";
     let mut host = start(&fixture.world, run);
-    logged(&mut host, "to list its latest changes").await;
+    host.until_logged("to list its latest changes").await;
     // The host would wait out a shorter delay without failing the write.
     fixture.throttle_writes(u64::MAX, 600);
     fixture.sql("INSERT INTO t VALUES ('c', 'three')").await;
-    logged(&mut host, "reads more slowly").await;
-    until(&mut host, async |_| {
+    host.until_logged("reads more slowly").await;
+    host.until("the report of throttling", async |_| {
         fixture.run("sinks").await.output.contains("(throttled)")
     })
     .await;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::json;
 
-use super::{FIFO, SOURCE, Site, TOPIC, event, stop, until};
+use super::{FIFO, SOURCE, Site, TOPIC, event, stop};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn any_key_and_character_arrives_unchanged_and_a_key_keeps_its_group() {
@@ -154,7 +154,8 @@ async fn init_and_check_send_nothing_and_retire_leaves_the_messages() {
         assert_eq!(site.messages(), []);
 
         let mut host = site.start("run");
-        until(&mut host, || site.messages().len() == 1).await;
+        host.until("a message", async |_| site.messages().len() == 1)
+            .await;
         stop(host).await;
         site.command("check").await.assert_clean();
         site.command("retire --yes").await.assert_clean();

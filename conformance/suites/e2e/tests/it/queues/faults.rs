@@ -6,7 +6,7 @@ use emulator::{Fault, FaultRule};
 use queue_sim::Service;
 use serde_json::{Value, json};
 
-use super::{FIFO, SOURCE, STANDARD, Site, TOPIC, stop, until};
+use super::{FIFO, SOURCE, STANDARD, Site, TOPIC, stop};
 
 fn next(fault: &Value) -> FaultRule {
     FaultRule::next(serde_json::from_value::<Fault>(fault.clone()).unwrap())
@@ -97,7 +97,8 @@ async fn after_a_crash_a_repeat_is_identical_and_a_fifo_queue_drops_it() {
         site.server
             .add_faults([next(&json!({ "hold_answer": true }))]);
         site.sql("UPDATE a SET v = '1'").await;
-        until(&mut host, || site.server.held() == 1).await;
+        host.until("a held request", async |_| site.server.held() == 1)
+            .await;
         host.kill_9().unwrap();
         site.server.clear_faults();
         site.sql("UPDATE a SET v = '2'").await;
@@ -124,7 +125,8 @@ async fn an_update_that_was_in_flight_keeps_its_deduplication_id_in_the_resync_a
     site.server
         .add_faults([next(&json!({ "hold_answer": true }))]);
     site.sql("UPDATE a SET v = 'paid'").await;
-    until(&mut host, || site.server.held() == 1).await;
+    host.until("a held request", async |_| site.server.held() == 1)
+        .await;
     host.kill_9().unwrap();
     site.server.clear_faults();
     site.sql("DROP TABLE a").await;

@@ -7,7 +7,6 @@ mod faults;
 mod vendors;
 
 use std::ffi::OsStr;
-use std::time::{Duration, Instant};
 
 use e2e::{API_KEY_VARIABLE, CANARY, Ended, Host, PATIENCE, World};
 use queue_sim::{Message, Server, Service};
@@ -89,7 +88,8 @@ impl Site {
             let (_, rest) = text.split_once(r#""frontier":""#)?;
             rest.split('"').next()?.parse::<u64>().ok()
         };
-        until(host, || frontier() > Some(now)).await;
+        host.until("a commit", async |_| frontier() > Some(now))
+            .await;
     }
 
     async fn sql(&self, statement: &str) {
@@ -107,15 +107,6 @@ impl Site {
 
 fn event(message: &Message) -> Value {
     serde_json::from_slice(&message.body).unwrap()
-}
-
-async fn until(host: &mut Host, condition: impl Fn() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
-    while !condition() {
-        let can_wait = host.runs().unwrap() && Instant::now() < deadline;
-        assert!(can_wait, "{}", host.output());
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
 }
 
 async fn stop(host: Host) {

@@ -40,10 +40,10 @@ async fn assert_delivered(site: &Site, origin: &str, transport: &str) {
     site.command(&format!("check {flags}")).await.assert_clean();
     let mut host = site.start(&format!("run {flags}"));
     let export = format!("checkpoint export {flags}");
-    while !site.command(&export).await.says(r#""frontier":""#) {
-        assert!(host.runs().unwrap(), "{}", host.output());
-        tokio::time::sleep(std::time::Duration::from_millis(200)).await;
-    }
+    host.until("a commit", async |_| {
+        site.command(&export).await.says(r#""frontier":""#)
+    })
+    .await;
     site.sql(&format!("UPDATE a SET v = '{TEXT}'")).await;
     site.sql("DELETE FROM a").await;
 

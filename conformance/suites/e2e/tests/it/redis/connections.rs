@@ -175,7 +175,7 @@ async fn check_explains_eviction_logins_and_replicas() {
         "evicted key stays missing",
     );
     let mut host = redis.spawn("run", &config).unwrap();
-    crate::serve::says(&mut host, "maxmemory-policy is allkeys-lru").await;
+    host.until_logged("maxmemory-policy is allkeys-lru").await;
     drop(host);
     let replica = Server::start(&[&format!("replicaof 127.0.0.1 {}", node.port)])
         .await
@@ -286,6 +286,6 @@ async fn a_missing_trust_store_is_reported() {
     let arguments = ["run".as_ref(), "--config".as_ref(), file.as_os_str()];
     let variables = [("SSL_CERT_FILE", "mistyped.pem")];
     let mut host = Host::start_in(&arguments, &redis.world.file(""), &variables).unwrap();
-    super::logged(&mut host, "mistyped.pem").await;
+    host.until_logged("mistyped.pem").await;
     contains(&host.output(), "check SSL_CERT_FILE");
 }

@@ -5,7 +5,7 @@ use materialize_sim::Options;
 use redis_server::Server;
 
 use super::sink::{Sink, cli};
-use super::{contains, filled, logged, sql};
+use super::{contains, filled, sql};
 
 async fn ttl(redis: &Redis, key: &str) -> i64 {
     cli(redis, &["TTL", key]).await.parse().unwrap()
@@ -127,7 +127,7 @@ async fn expired_keys_are_neither_reported_nor_brought_back_by_a_resync() {
     redis.world.lose_history(&table.name).await.unwrap();
     cli(&redis, &["CONFIG", "RESETSTAT"]).await;
     let mut host = sink.start().await;
-    logged(&mut host, "resynced").await;
+    host.until_logged("resynced").await;
     contains(
         &cli(&redis, &["INFO", "commandstats"]).await,
         "cmdstat_pexpire:calls=1,",

@@ -3,7 +3,7 @@
 use e2e::{PATIENCE, Redis, edited};
 use redis_server::Server;
 
-use super::{contains, filled, logged, sql};
+use super::{contains, filled, sql};
 
 const STATE: &str = "mz-wasm-sink:e2e";
 
@@ -37,7 +37,7 @@ async fn a_flushed_or_restarted_server_is_refilled_and_a_full_one_is_waited_for(
         .await
         .unwrap();
     sql(&redis, &table, "INSERT INTO $t VALUES (-1, 'new')").await;
-    logged(&mut host, "maxmemory").await;
+    host.until_logged("maxmemory").await;
     assert_eq!(
         redis
             .keys(&format!("{}:*", table.name))
@@ -134,7 +134,7 @@ async fn a_failover_to_a_lagging_replica_is_caught_up() {
         .await
         .unwrap();
     redis.nodes[0] = replica;
-    logged(&mut host, "the target has lost data").await;
+    host.until_logged("the target has lost data").await;
     redis.caught_up(&table, &mut host).await.unwrap();
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use e2e::{CANARY, Redis, edited};
 
-use super::{contains, filled, logged, sql};
+use super::{contains, filled, sql};
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs Redis"]
@@ -155,7 +155,7 @@ async fn only_its_own_keys_are_repaired_swept_moved_and_retired() {
     );
     redis.ends("resnapshot --yes", &moved, 0).await.unwrap();
     let mut host = redis.spawn("run", &moved).unwrap();
-    logged(&mut host, "removed keys that no view uses").await;
+    host.until_logged("removed keys that no view uses").await;
     assert_eq!(redis.keys("user:*").await.unwrap().len(), 2);
     redis.ends("verify", &moved, 0).await.unwrap();
 
@@ -187,7 +187,7 @@ async fn a_removed_view_loses_its_keys_and_the_other_keeps_them() {
     redis.caught_up(&removed, &mut host).await.unwrap();
     drop(host);
     let mut host = redis.spawn("run", &follow(&[&kept])).unwrap();
-    logged(&mut host, "removed keys that no view uses").await;
+    host.until_logged("removed keys that no view uses").await;
     redis.caught_up(&kept, &mut host).await.unwrap();
     assert_eq!(
         redis.keys(&format!("{}:*", removed.name)).await.unwrap(),
@@ -232,7 +232,7 @@ async fn a_row_above_the_limit_is_a_dead_letter_and_a_miss() {
     let changes = vec![(row("v1".into()), -1), (row("x".repeat(bytes)), 1)];
     let control = redis.world.control().unwrap();
     control.apply(&table.name, changes).unwrap();
-    logged(&mut host, "row-too-large").await;
+    host.until_logged("row-too-large").await;
     redis.committed(&table, &mut host).await.unwrap();
     assert_eq!(
         redis.keys(&format!("{}:*", table.name)).await.unwrap(),

@@ -4,7 +4,7 @@ use e2e::Redis;
 use redis_server::Server;
 
 use super::sink::{Sink, cli};
-use super::{contains, filled, logged, sql};
+use super::{contains, filled, sql};
 
 async fn limit(redis: &Redis, maxmemory: &str) {
     for node in &redis.nodes {
@@ -31,14 +31,13 @@ async fn is_drained(redis: &Redis, settings: &str) {
 
     // The batch with a new key is refused, and holds up later ones until a snapshot replaces it.
     sql(redis, &table, "INSERT INTO $t VALUES (-1, 'new')").await;
-    logged(&mut host, "needs more memory").await;
+    host.until_logged("needs more memory").await;
     sql(redis, &table, "DELETE FROM $t WHERE k >= 1050").await;
     sink.succeeds("resnapshot --yes").await;
-    let started = std::time::Instant::now();
-    while count().await != 1050 {
-        assert!(started.elapsed() < e2e::PATIENCE, "{}", host.output());
-        tokio::time::sleep(std::time::Duration::from_millis(50)).await;
-    }
+    host.until("the deletes of the snapshot", async |_| {
+        count().await == 1050
+    })
+    .await;
     // That snapshot is incomplete, so a crash must not make it look committed.
     drop(host);
     contains(
@@ -81,7 +80,7 @@ async fn a_full_server_lets_a_stream_be_trimmed_and_its_sink_be_retired() {
     let sink = sink.with("max_length = 10").with_printed_acl().await;
     let mut host = sink.start().await;
     sql(&redis, &table, "DELETE FROM $t WHERE k = 1").await;
-    logged(&mut host, "needs more memory").await;
+    host.until_logged("needs more memory").await;
     assert!(
         cli(&redis, &["XLEN", "events"])
             .await

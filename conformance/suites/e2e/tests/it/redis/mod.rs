@@ -13,9 +13,7 @@ mod released_acl;
 mod sink;
 mod streams;
 
-use std::time::{Duration, Instant};
-
-use e2e::{Host, PATIENCE, Redis, Table};
+use e2e::{Redis, Table};
 
 const COLUMNS: [(&str, &str); 2] = [("k", "int"), ("v", "text")];
 
@@ -38,18 +36,6 @@ async fn sql(redis: &Redis, table: &Table, sql: &str) {
         .sql(&[&sql.replace("$t", &table.name)])
         .await
         .unwrap();
-}
-
-async fn logged(host: &mut Host, text: &str) {
-    let started = Instant::now();
-    while !host.output().contains(text) {
-        assert!(
-            host.runs().unwrap() && started.elapsed() < PATIENCE,
-            "{text:?} is not in:\n{}",
-            host.output()
-        );
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
 }
 
 #[track_caller]

@@ -1,12 +1,10 @@
 //! Several sinks in one database.
 
-use std::time::{Duration, Instant};
-
-use e2e::{Host, PATIENCE, Redis};
+use e2e::{Host, PATIENCE, Redis, Wait};
 use redis_server::Server;
 
 use super::sink::{Sink, cli, stops};
-use super::{contains, filled, logged, sql};
+use super::{contains, filled, sql};
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs Redis"]
@@ -25,13 +23,12 @@ async fn of_two_sinks_that_start_together_on_an_empty_server_one_stops() {
         node.wait_for(&["INFO", "clients"], &blocked).await.unwrap();
     }
     node.cli(&["CLIENT", "UNPAUSE"]).await.unwrap();
-    let started = Instant::now();
+    let mut wait = Wait::new("one sink to stop");
     let loser = loop {
         if let Some(loser) = hosts.iter_mut().position(|host| !host.runs().unwrap()) {
             break loser;
         }
-        assert!(started.elapsed() < PATIENCE, "both sinks run");
-        tokio::time::sleep(Duration::from_millis(20)).await;
+        wait.pending(()).await.unwrap();
     };
     contains(&hosts[loser].output(), "keys-owned");
     sinks[1 - loser].committed(&mut hosts[1 - loser]).await;
@@ -60,7 +57,7 @@ async fn a_claim_in_progress_excludes_another() {
     higher.fails("run", "`m` is also claiming").await;
     let lower = Sink::cache(&redis, "a", &table, "user:{k}");
     let mut host = lower.spawn();
-    logged(&mut host, "`m` is also claiming").await;
+    host.until_logged("`m` is also claiming").await;
     cli(&redis, &["DEL", "mz-wasm-sink:m"]).await;
     lower.committed(&mut host).await;
 }
@@ -230,9 +227,9 @@ async fn serve_does_not_bring_back_a_retired_sink() {
         Host::start_from(&folder, &words, &folder, &[]).unwrap()
     };
     let mut serve = start("serve --config-dir directory");
-    logged(&mut serve, "claimed the sink").await;
+    serve.until_logged("claimed the sink").await;
     let retire = start("retire acme/s --config-dir directory --yes");
     retire.end(PATIENCE).await.unwrap().assert_clean();
-    logged(&mut serve, "needs an operator").await;
+    serve.until_logged("needs an operator").await;
     assert_eq!(redis.keys("user:*").await.unwrap(), [""; 0]);
 }

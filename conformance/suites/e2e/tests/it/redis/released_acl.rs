@@ -3,7 +3,7 @@
 use e2e::{Redis, Table};
 
 use super::sink::{Sink, cli, stops};
-use super::{filled, logged, sql};
+use super::{filled, sql};
 
 const ADVICE: &str = "add `+scan %R~mz-wasm-sink:*` to its ACL";
 
@@ -39,11 +39,10 @@ async fn sinks_resume_after_an_upgrade_and_name_the_missing_rule() {
     }
     sql(&redis, &table, "DELETE FROM $t WHERE k = 1").await;
     for sink in &sinks {
-        logged(
-            &mut sink.start().await,
-            "cannot check which keys other sinks own",
-        )
-        .await;
+        sink.start()
+            .await
+            .until_logged("cannot check which keys other sinks own")
+            .await;
     }
     assert_eq!(cli(&redis, &["XLEN", "events"]).await, "3");
     // The release could have let a successor replace its keys.
@@ -60,7 +59,7 @@ async fn a_cache_claims_refills_and_retires_next_to_a_hidden_sink() {
     drop(other.start().await);
     let sink = cache(&redis, "users", &table).await.replacing();
     let mut host = sink.start().await;
-    logged(&mut host, "%R~mz-wasm-sink:*").await;
+    host.until_logged("%R~mz-wasm-sink:*").await;
 
     // The other sink is the first to return after a flush.
     host.pause(true).unwrap();

@@ -165,7 +165,7 @@ async fn a_batch_that_the_ledger_has_not_recorded_is_not_skipped() {
     // A worker reads the checkpoint before it first writes to the ledger.
     let config = edited(&config, "idle_interval = '100ms'", "idle_interval = '1h'");
     let mut host = redis.spawn("run", &config).unwrap();
-    super::logged(&mut host, "resuming from the last commit").await;
+    host.until_logged("resuming from the last commit").await;
     redis.nodes[0].kill();
     sql(&redis, &table, "UPDATE $t SET v = 'new'").await;
     let ended = host.end(e2e::PATIENCE).await.unwrap();

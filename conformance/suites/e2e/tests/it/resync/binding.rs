@@ -5,7 +5,7 @@ use std::fs;
 use e2e::{PATIENCE, guest};
 use event_receiver::Server;
 
-use super::{CREATE, GAP, Site, logged, until};
+use super::{CREATE, GAP, Site};
 
 const DROP: &str = "DROP MATERIALIZED VIEW public.orders";
 
@@ -55,9 +55,9 @@ async fn a_name_never_falls_through_to_another_schema() {
         site.command(&format!("dlq list {sink}"), 0).await;
     }
     let mut host = site.start(&format!("run {sink}"));
-    logged(&mut host, "waiting for another object", 1).await;
+    host.until_logged("waiting for another object").await;
     site.sql(&[CREATE]).await;
-    logged(&mut host, "epoch=2", 1).await;
+    host.until_logged("epoch=2").await;
     host.kill_9().unwrap();
 
     site.sql(&[DROP, "DROP MATERIALIZED VIEW green.orders"])
@@ -78,7 +78,7 @@ async fn a_short_name_in_a_file_waits_for_its_object() {
     site.sql(&[DROP, "DELETE FROM data.blue WHERE k = 2"]).await;
     site.refuses("run --once", "object-dropped").await;
     let mut host = site.start("run");
-    logged(&mut host, "waiting for another object", 1).await;
+    host.until_logged("waiting for another object").await;
     site.sql(&[CREATE]).await;
     site.stop(host).await;
     assert_eq!(site.new_events(), [(2, true)]);
@@ -94,7 +94,7 @@ async fn an_unchanged_query_stops_when_its_names_lead_to_another_schema() {
 
     // A running worker notices it too.
     let mut host = site.start(&format!("run {sink}"));
-    logged(&mut host, "claimed the sink", 1).await;
+    host.until_logged("claimed the sink").await;
     site.sql(&["ALTER ROLE materialize SET search_path = green"])
         .await;
     site.control.kill_connections();
@@ -216,10 +216,10 @@ async fn overlapping_runs_wait_for_an_earlier_once() {
     site.init(&site.webhook(), "").await;
     site.receiver.refuse(|_| Some(503));
     let mut runs = vec![site.start("run --once")];
-    logged(&mut runs[0], "503", 1).await;
+    runs[0].until_logged("http-503").await;
     for _ in 0..2 {
         let mut later = site.start("run --once");
-        logged(&mut later, "waiting for an earlier", 1).await;
+        later.until_logged("waiting for an earlier").await;
         runs.push(later);
     }
     site.receiver.refuse(|_| None);
@@ -266,12 +266,12 @@ async fn a_served_component_cannot_take_the_state_of_one_whose_checkpoint_is_els
     site.new_events();
 
     turbopuffer();
-    logged(&mut site.start(serve), "component-changed", 1).await;
+    site.start(serve).until_logged("component-changed").await;
     site.refuses(&format!("retire --yes {sink}"), "component-changed")
         .await;
     site.command(&format!("resnapshot --yes {sink}"), 0).await;
     let mut host = site.start(serve);
-    until(&mut host, async |_| {
+    host.until("the new snapshot", async |_| {
         let shown = site.command(&format!("checkpoint show {sink}"), 0).await;
         !shown.contains("waiting for a new snapshot")
     })

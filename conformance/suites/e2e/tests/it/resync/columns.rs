@@ -6,7 +6,7 @@ use e2e::Host;
 use serde_json::Value;
 
 use super::dead_letters::terminate;
-use super::{FAST, Site, logged, until};
+use super::{FAST, Site};
 
 const PAIRED: &str = "sink.event_format = 'before-after'";
 const IGNORE: &str = "source.on_new_columns = 'ignore'";
@@ -70,12 +70,13 @@ async fn a_resync_after_an_added_column_sends_only_the_difference() {
     for format in ["", PAIRED] {
         let site = Site::with_table(&[format]).await;
         let mut host = site.start("run");
-        logged(&mut host, "claimed the sink", 1).await;
+        host.until_logged("claimed the sink").await;
         site.sql(&[ADD]).await;
-        logged(&mut host, "claimed the sink", 2).await;
+        host.until_logged_times("claimed the sink", 2).await;
         site.sql(&["UPDATE data.blue SET c = 'x' WHERE k = 1"])
             .await;
-        until(&mut host, async |_| !site.receiver.received().is_empty()).await;
+        host.until("an event", async |_| !site.receiver.received().is_empty())
+            .await;
         terminate(host).await;
         assert_eq!(site.take_lines(), ["put 1 a x"]);
 
@@ -97,7 +98,8 @@ async fn a_value_that_is_set_before_the_new_column_is_noticed_is_sent() {
         let mut host = site.start("run");
         let delivers = async |host: &mut Host, statements: &[&str], line: &str| {
             site.sql(statements).await;
-            until(host, async |_| !site.receiver.received().is_empty()).await;
+            host.until("an event", async |_| !site.receiver.received().is_empty())
+                .await;
             assert_eq!(site.take_lines(), [line]);
         };
         let update = |k: u32| format!("UPDATE data.blue SET v = 'new' WHERE k = {k}");
@@ -116,7 +118,7 @@ async fn a_value_that_is_set_before_the_new_column_is_noticed_is_sent() {
             assert_eq!(events, ["put 2 b x"]);
         } else {
             site.control.stall_names(false);
-            logged(&mut host, "resynced", 1).await;
+            host.until_logged("resynced").await;
             terminate(host).await;
             assert_eq!(site.take_lines(), ["put 2 b x"]);
         }

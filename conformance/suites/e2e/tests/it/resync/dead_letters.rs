@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use e2e::{Host, PATIENCE};
 use event_receiver::Received;
 
-use super::{FAST, ORDERS, Site, logged, until};
+use super::{FAST, ORDERS, Site};
 
 const REJECTS: &str = "[sink]\nstatuses = { 422 = 'reject' }";
 
@@ -54,7 +54,7 @@ impl Site {
     /// Waits for a commit after the present.
     pub(super) async fn committed(&self, host: &mut Host) {
         let present = self.control.frontier(super::ORDERS).unwrap().unwrap();
-        until(host, async |_| {
+        host.until("a commit", async |_| {
             let status = self.status().await;
             status["frontier"].as_str().map(|it| it.parse().unwrap()) > Some(present)
         })
@@ -72,7 +72,7 @@ async fn rejected_events_are_kept_by_default_and_replayed_as_they_were() {
     site.sql(&["UPDATE data.blue SET v = 'bad in a snapshot' WHERE k = 1"])
         .await;
     let mut host = site.start("run");
-    logged(&mut host, "was not delivered to the target", 1).await;
+    host.until_logged("was not delivered to the target").await;
     site.sql(&[
         "UPDATE data.blue SET v = 'good' WHERE k = 1",
         "UPDATE data.blue SET v = 'bad in a change' WHERE k = 2",
@@ -85,7 +85,7 @@ async fn rejected_events_are_kept_by_default_and_replayed_as_they_were() {
         .await;
     site.world.lose_history(super::ORDERS).await.unwrap();
     let mut host = site.start("run");
-    logged(&mut host, "resynced", 1).await;
+    host.until_logged("resynced").await;
     terminate(host).await;
 
     let replayed = site.replayed().await;
@@ -108,7 +108,7 @@ async fn only_the_undelivered_events_of_a_skipped_batch_are_dead_letters() {
     let rows: Vec<_> = (10..50).map(row).collect();
     site.sql(&[&format!("INSERT INTO data.blue VALUES {}", rows.join(","))])
         .await;
-    logged(&mut host, "a batch was skipped", 1).await;
+    host.until_logged("a batch was skipped").await;
     site.committed(&mut host).await;
     terminate(host).await;
 
@@ -140,7 +140,7 @@ async fn a_receiver_of_states_gets_the_current_row_and_a_requested_snapshot_is_n
     assert_eq!(site.new_events(), []);
     site.sql(&["UPDATE data.blue SET v = 'bad' WHERE k = 1"])
         .await;
-    logged(&mut host, "was not delivered to the target", 1).await;
+    host.until_logged("was not delivered to the target").await;
     site.sql(&["UPDATE data.blue SET v = 'good' WHERE k = 1"])
         .await;
     site.committed(&mut host).await;
@@ -205,7 +205,7 @@ async fn a_sink_without_a_file_keeps_its_dead_letters_for_the_file_of_init() {
         .await;
     let sink = site.turbopuffer();
     let mut host = site.start(&format!("run {sink}"));
-    logged(&mut host, "was not delivered to the target", 1).await;
+    host.until_logged("was not delivered to the target").await;
     terminate(host).await;
     let listed = site.command(&format!("dlq list {sink}"), 0).await;
     assert!(listed.contains("key-violation"), "{listed}");
@@ -328,12 +328,15 @@ async fn later_changes_pass_an_event_that_keeps_failing_and_a_crash_loses_neithe
     site.new_events();
     site.sql(&["UPDATE data.blue SET v = 'bad' WHERE k = 3"])
         .await;
-    until(&mut host, async |_| !refused.lock().unwrap().is_empty()).await;
+    host.until("a refused event", async |_| {
+        !refused.lock().unwrap().is_empty()
+    })
+    .await;
     let before = site.receiver.received().len();
     for (count, k) in [(1, 1), (2, 2)] {
         site.sql(&[&format!("UPDATE data.blue SET v = 'new' WHERE k = {k}")])
             .await;
-        until(&mut host, async |_| {
+        host.until("the events", async |_| {
             site.receiver.received().len() == before + count
         })
         .await;

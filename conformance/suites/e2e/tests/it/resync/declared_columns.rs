@@ -4,7 +4,7 @@ use e2e::{Host, PATIENCE};
 use mz_sink_protocol::dead_letter::Letters;
 use serde_json::{Value, json};
 
-use super::{FAST, ORDERS, Site, logged, until};
+use super::{FAST, ORDERS, Site};
 
 async fn start(columns: &str, rows: &str) -> (Site, kv_sim::Server) {
     let site = Site::with_stock_flags(false).await;
@@ -40,7 +40,8 @@ fn stored(store: &kv_sim::Server) -> Value {
 }
 
 async fn holds(host: &mut Host, store: &kv_sim::Server, rows: &Value) {
-    until(host, async |_| stored(store) == *rows).await;
+    host.until("the rows", async |_| stored(store) == *rows)
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -56,7 +57,7 @@ async fn other_columns_may_change_but_a_declared_one_stops_the_sink_before_it_wr
         &json!([first, {"k": 2, "v": "b", "total": "6"}]),
     )
     .await;
-    until(&mut host, async |_| {
+    host.until("an equal target", async |_| {
         site.start("verify").end(PATIENCE).await.unwrap().code == Some(0)
     })
     .await;
@@ -64,7 +65,7 @@ async fn other_columns_may_change_but_a_declared_one_stops_the_sink_before_it_wr
     let writes = store.contents("s").unwrap().version;
     let columns = "total smallint, other date, v varchar NOT NULL, k int NOT NULL";
     deploy(&site, "fits", columns, "(5, NULL, 'a', 1)").await;
-    logged(&mut host, "resynced", 1).await;
+    host.until_logged("resynced").await;
     assert_eq!(
         store.contents("s").unwrap().version,
         writes + 1,

@@ -4,7 +4,7 @@ use e2e::Host;
 use serde_json::Value;
 
 use super::dead_letters::terminate;
-use super::{FAST, ORDERS, Site, logged, until};
+use super::{FAST, ORDERS, Site};
 
 const PAIRED: &str = "sink.event_format = 'before-after'";
 
@@ -84,7 +84,7 @@ async fn duplicates_come_and_go(site: Site, settings: &str) {
     };
     site.insert_rows("(5, 'e')").await;
     let mut host = site.start("run");
-    logged(&mut host, "--set source.key_check=trust", 1).await;
+    host.until_logged("--set source.key_check=trust").await;
     expect(
         &mut host,
         "1:>a 2:>b 3:>c 4:>d",
@@ -106,13 +106,14 @@ async fn duplicates_come_and_go(site: Site, settings: &str) {
     expect(&mut host, "3:>x", "3:c>x", 2).await;
 
     site.command("resnapshot --yes", 0).await;
-    until(&mut host, async |_| !site.receiver.received().is_empty()).await;
+    host.until("an event", async |_| !site.receiver.received().is_empty())
+        .await;
     expect(&mut host, "1:>new 3:>x", "1:>new 2:>B 3:>x 4:>d", 2).await;
 
     // The new view has a proved key, so nothing watches it.
     site.recreate("AS SELECT k, max(v) AS v FROM data.blue WHERE k <> 2 GROUP BY k")
         .await;
-    logged(&mut host, "resynced", 2).await;
+    host.until_logged_times("resynced", 2).await;
     expect(&mut host, "2:>deleted 4:>y", "2:B>deleted 4:d>y", 0).await;
 }
 
@@ -229,7 +230,7 @@ async fn a_document_of_a_duplicated_key_follows_the_view_across_a_resync() {
     site.insert_rows("(1, 'twin')").await;
     let expect = async |host: &mut Host, value: &str| {
         let is_expected = |it: &Value| it["v"] == value;
-        until(host, async |_| {
+        host.until("the document", async |_| {
             site.documents().await.iter().any(is_expected)
         })
         .await;
@@ -246,7 +247,7 @@ async fn a_document_of_a_duplicated_key_follows_the_view_across_a_resync() {
     site.world.lose_history(ORDERS).await.unwrap();
     let mut host = site.start("run");
     expect(&mut host, "in a gap").await;
-    logged(&mut host, "resynced", 1).await;
+    host.until_logged("resynced").await;
     assert_eq!(site.outcome(&mut host).await.1, 1);
 }
 
@@ -261,15 +262,11 @@ async fn a_key_with_a_boolean_recovers() {
     let url = site.receiver.url();
     site.init(&format!("webhook --from t --key k,f --to {url}/hook"), "")
         .await;
-    let _host = site.start("run");
-    let next = async || {
-        let mut received = Vec::new();
-        let deadline = std::time::Instant::now() + e2e::PATIENCE;
-        while received.is_empty() && std::time::Instant::now() < deadline {
-            tokio::time::sleep(std::time::Duration::from_millis(20)).await;
-            received = site.receiver.take_received();
-        }
-        serde_json::from_slice::<Value>(&received[0].body).unwrap()
+    let mut host = site.start("run");
+    let mut next = async || {
+        host.until("an event", async |_| !site.receiver.received().is_empty())
+            .await;
+        serde_json::from_slice::<Value>(&site.receiver.take_received()[0].body).unwrap()
     };
     assert_eq!(next().await["row"]["v"], "a");
     site.sql(&[

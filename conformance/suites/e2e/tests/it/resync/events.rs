@@ -8,7 +8,7 @@ use materialize_sim::Failure;
 
 use crate::admin;
 
-use super::{CREATE, GAP, ORDERS, Site, logged, until};
+use super::{CREATE, GAP, ORDERS, Site};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_sink_without_settings_survives_restarts_swaps_and_a_recreated_view() {
@@ -19,7 +19,7 @@ async fn a_sink_without_settings_survives_restarts_swaps_and_a_recreated_view() 
 
     site.gap().await;
     let mut host = site.start(&run);
-    logged(&mut host, "resynced", 1).await;
+    host.until_logged("resynced").await;
     assert_eq!(site.new_events(), GAP);
 
     site.sql(&["DELETE FROM data.blue WHERE k = 7"]).await;
@@ -33,19 +33,20 @@ async fn a_sink_without_settings_survives_restarts_swaps_and_a_recreated_view() 
         .await;
     site.world.lose_history(ORDERS).await.unwrap();
     host.pause(false).unwrap();
-    logged(&mut host, "resynced", 2).await;
+    host.until_logged_times("resynced", 2).await;
     assert_eq!(site.new_events(), [(1, true)]);
 
     site.control.swap_schemas("public", "green").unwrap();
-    logged(&mut host, "resynced", 3).await;
+    host.until_logged_times("resynced", 3).await;
     assert_eq!(site.new_events(), [(2, true), (3, true), (6, true)]);
 
     // `dbt run`.
     site.sql(&["DROP MATERIALIZED VIEW public.orders"]).await;
-    logged(&mut host, "waiting for another object", 2).await;
+    host.until_logged_times("waiting for another object", 2)
+        .await;
     assert_eq!(site.new_events(), []);
     site.sql(&[CREATE]).await;
-    logged(&mut host, "resynced", 4).await;
+    host.until_logged_times("resynced", 4).await;
     assert_eq!(site.new_events(), [(2, true), (3, true), (6, true)]);
 
     site.control
@@ -54,10 +55,10 @@ async fn a_sink_without_settings_survives_restarts_swaps_and_a_recreated_view() 
             Failure::new("XX000", "Evaluation error: division by zero"),
         )
         .unwrap();
-    logged(&mut host, "produced an error", 1).await;
+    host.until_logged("produced an error").await;
     site.sql(&["DELETE FROM data.blue WHERE k = 5"]).await;
     site.control.cure(ORDERS).unwrap();
-    logged(&mut host, "resynced", 5).await;
+    host.until_logged_times("resynced", 5).await;
     assert_eq!(site.new_events(), [(5, true)]);
     site.stop(host).await;
 }
@@ -83,7 +84,7 @@ async fn a_key_that_was_in_flight_at_a_kill_is_deleted_and_the_gap_is_visible() 
             .iter()
             .any(|it| it.key == 8)
     };
-    until(&mut host, has_eight).await;
+    host.until("the event of key 8", has_eight).await;
     assert!(site.receiver.arrived() > before);
     host.kill_9().unwrap();
     site.receiver.refuse(|_| None);
@@ -92,7 +93,7 @@ async fn a_key_that_was_in_flight_at_a_kill_is_deleted_and_the_gap_is_visible() 
     site.new_events();
 
     let mut host = site.start("run");
-    until(&mut host, async |_| {
+    host.until("the report of the gap", async |_| {
         site.status().await["last_gap"]["rows"] == 2
     })
     .await;
@@ -110,7 +111,7 @@ async fn a_key_that_was_in_flight_at_a_kill_is_deleted_and_the_gap_is_visible() 
         ),
         ("metrics", "last_gap_rows{"),
     ] {
-        until(&mut host, async |_| {
+        host.until("the gap in the admin API", async |_| {
             let request = admin::client().get(format!("{address}/{path}"));
             let response = request.bearer_auth(admin::TOKEN).send().await.unwrap();
             response.text().await.unwrap().contains(part)
@@ -126,7 +127,8 @@ async fn an_interrupted_first_snapshot_is_followed_by_its_deletes() {
     site.init(&site.webhook(), "").await;
     site.receiver.order([Fault::Delay(PATIENCE)]);
     let mut host = site.start("run");
-    until(&mut host, async |_| site.receiver.received().len() >= 4).await;
+    host.until("four events", async |_| site.receiver.received().len() >= 4)
+        .await;
     host.kill_9().unwrap();
     site.sql(&["DELETE FROM data.blue WHERE k > 1"]).await;
     site.stop(site.start("run")).await;
@@ -151,7 +153,7 @@ async fn added_columns_do_not_repeat_unchanged_rows() {
         .await;
     site.world.lose_history(ORDERS).await.unwrap();
     let mut host = site.start("run");
-    logged(&mut host, "resynced", 1).await;
+    host.until_logged("resynced").await;
     assert_eq!(site.new_events(), [(2, true)]);
 }
 
@@ -161,10 +163,13 @@ async fn a_sink_that_cannot_watch_its_names_says_so_and_catches_up() {
     let mut site = Site::new().await;
     site.init(&site.webhook(), "").await;
     let mut host = site.start("run");
-    until(&mut host, async |_| site.control.names_subscriptions() == 1).await;
+    host.until("a subscription to the names", async |_| {
+        site.control.names_subscriptions() == 1
+    })
+    .await;
     site.control
         .fail_names_subscriptions(Some(Failure::new("XX000", "no catalog")));
-    logged(&mut host, "names-unchecked", 1).await;
+    host.until_logged("names-unchecked").await;
     let status = site.status().await;
     assert_eq!(status["worker"]["last_error"]["code"], "names-unchecked");
 
@@ -184,7 +189,7 @@ async fn a_sink_that_restarts_while_its_view_is_dropped_waits_for_it() {
     site.new_events();
     site.sql(&["DROP MATERIALIZED VIEW public.orders"]).await;
     let mut host = site.start("run");
-    logged(&mut host, "waiting for another object", 1).await;
+    host.until_logged("waiting for another object").await;
     let status = site.command("status", 0).await;
     assert!(status.contains("waiting for another object"), "{status}");
     site.sql(&["DELETE FROM data.blue WHERE k = 2", CREATE])
@@ -207,7 +212,7 @@ async fn a_row_that_every_resync_rejects_is_one_dead_letter() {
     for start in 0..3 {
         let mut host = site.start("run");
         let (sent, committed) = (start + 1, site.control.frontier(ORDERS).unwrap().unwrap());
-        until(&mut host, async |_| {
+        host.until("a commit", async |_| {
             let status = site.status().await;
             let frontier = status["frontier"].as_str().map(str::parse::<u64>);
             frontier.is_some_and(|it| it.unwrap() > committed)
@@ -233,7 +238,7 @@ async fn a_receiver_that_stores_rows_gets_a_column_that_returns_or_is_added() {
         drop(site.receiver.take_received());
         site.recreate(&format!("AS SELECT {columns} FROM data.blue"))
             .await;
-        logged(&mut host, "resynced", done + 1).await;
+        host.until_logged_times("resynced", done + 1).await;
         let counts = site.receiver.take_received().into_iter().map(|request| {
             let event: serde_json::Value = serde_json::from_slice(&request.body).unwrap();
             event["row"].as_object().unwrap().len()

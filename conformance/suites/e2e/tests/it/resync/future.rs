@@ -2,7 +2,7 @@
 
 use e2e::Host;
 
-use super::{Site, logged, until};
+use super::Site;
 
 const CONSTANT: &str = "(k, v) AS VALUES (1, 'a'), (2, 'b')";
 const OTHER_CONSTANT: &str = "(k, v) AS VALUES (1, 'a'), (3, 'c')";
@@ -21,7 +21,7 @@ impl Site {
         let frontier = self.control.frontier(super::ORDERS).unwrap();
         let sql = "SELECT id FROM mz_materialized_views WHERE name = 'orders'";
         let ids = self.world.sql(&[sql]).await.unwrap();
-        until(host, async |_| {
+        host.until("a commit", async |_| {
             let text = self.command("checkpoint export", 0).await;
             let found: serde_json::Value =
                 serde_json::from_str(text.lines().last().unwrap()).unwrap();
@@ -42,7 +42,7 @@ async fn a_running_event_sink_sends_only_the_differences() {
     site.recreate(CONSTANT).await;
     site.init(&site.webhook(), "").await;
     let mut host = site.start("run");
-    logged(&mut host, "can never change", 1).await;
+    host.until_logged("can never change").await;
     assert_eq!(site.new_events(), [(1, false), (2, false)]);
     let differences: [&[i64]; 5] = [
         &[2, 4, 5, 6],
@@ -69,7 +69,7 @@ async fn a_keyed_sink_continues_after_a_kill_behind_its_claim() {
     site.recreate(CONSTANT).await;
     site.init(&site.turbopuffer(), "").await;
     let mut host = site.start("run");
-    logged(&mut host, "can never change", 1).await;
+    host.until_logged("can never change").await;
     for version in VERSIONS {
         // This gives the rows of a scheduled view timestamps in the future.
         site.command("resnapshot --yes", 0).await;
@@ -77,7 +77,7 @@ async fn a_keyed_sink_continues_after_a_kill_behind_its_claim() {
         host.kill_9().unwrap();
         site.recreate(version).await;
         let mut claimant = site.start("run");
-        logged(&mut claimant, "claimed the sink", 1).await;
+        claimant.until_logged("claimed the sink").await;
         claimant.kill_9().unwrap();
         host = site.start("run");
         site.settled(&mut host).await;
@@ -96,7 +96,8 @@ async fn an_event_sink_takes_a_snapshot_of_a_scheduled_view_before_the_next_refr
     site.mirrored(&mut host).await;
     site.settled(&mut host).await;
     site.command("resnapshot --yes", 0).await;
-    until(&mut host, async |_| site.receiver.received().len() == 10).await;
+    host.until("ten events", async |_| site.receiver.received().len() == 10)
+        .await;
     site.settled(&mut host).await;
 }
 
@@ -136,7 +137,7 @@ async fn status_and_check_predict_how_a_scheduled_view_recovers() {
         assert!(output.contains(&format!("next start {status}")), "{output}");
         let output = site.command("check", 0).await;
         assert!(output.contains(&format!("a run {check}")), "{output}");
-        logged(&mut site.start("run"), log, 1).await;
+        site.start("run").until_logged(log).await;
     }
 }
 
@@ -146,18 +147,18 @@ async fn an_event_sink_follows_a_plain_view_of_constants_and_is_reset() {
     site.recreate(CONSTANT).await;
     site.init(&site.webhook(), "").await;
     let mut host = site.start("run");
-    logged(&mut host, "can never change", 1).await;
+    host.until_logged("can never change").await;
     assert_eq!(site.new_events(), [(1, false), (2, false)]);
     let create = format!("CREATE VIEW public.orders {OTHER_CONSTANT}");
     site.sql(&["DROP MATERIALIZED VIEW public.orders", &create])
         .await;
-    logged(&mut host, "can never change", 2).await;
+    host.until_logged_times("can never change", 2).await;
     assert_eq!(site.new_events(), [(2, true), (3, true)]);
 
     host.kill_9().unwrap();
     site.command("checkpoint reset --yes", 0).await;
     let mut host = site.start("run");
-    logged(&mut host, "can never change", 1).await;
+    host.until_logged("can never change").await;
     // The last delete may be repeated with the snapshot.
     let mut events = site.new_events();
     events.retain(|(key, _)| *key != 2);

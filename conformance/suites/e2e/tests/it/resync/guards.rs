@@ -5,7 +5,7 @@ use std::fs;
 use serde_json::Value;
 
 use super::dead_letters::terminate;
-use super::{FAST, ORDERS, Site, logged};
+use super::{FAST, ORDERS, Site};
 
 impl Site {
     pub(super) fn configure(&self, settings: &str) {
@@ -155,7 +155,7 @@ async fn an_event_is_replayed_with_the_columns_that_it_had() {
         site.committed(&mut host).await;
         site.recreate(&format!("AS SELECT {select} FROM data.blue"))
             .await;
-        logged(&mut host, "resynced", 1).await;
+        host.until_logged("resynced").await;
         terminate(host).await;
 
         let file = site.file("jsonl");

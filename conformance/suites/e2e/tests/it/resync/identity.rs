@@ -4,7 +4,7 @@ use std::fs;
 
 use e2e::{PATIENCE, guest};
 
-use super::{FAST, Site, logged, until};
+use super::{FAST, Site};
 
 const STAGING: &str = "aws-us-east-1-11111111-1111-1111-1111-111111111111-0";
 
@@ -14,7 +14,7 @@ async fn another_environment_changes_nothing_until_it_is_accepted() {
     let production = Site::new().await;
     production.init(&production.turbopuffer(), "").await;
     let mut worker = production.start("run");
-    logged(&mut worker, "claimed the sink", 1).await;
+    worker.until_logged("claimed the sink").await;
 
     let staging = Site::new().await;
     staging.control.set_environment_id(STAGING);
@@ -38,14 +38,14 @@ async fn another_environment_changes_nothing_until_it_is_accepted() {
     production.verified(worker).await;
 
     let mut worker = production.start("run");
-    logged(&mut worker, "claimed the sink", 1).await;
+    worker.until_logged("claimed the sink").await;
     let accept = "resnapshot --accept-environment --yes";
     staging.command(accept, 0).await;
     let output = worker.end(PATIENCE).await.unwrap().output;
     assert!(output.contains("environment-changed"), "{output}");
     // A worker that dies before its snapshot commits must not undo the move.
     let mut worker = staging.start("run");
-    logged(&mut worker, "claimed the sink", 1).await;
+    worker.until_logged("claimed the sink").await;
     worker.kill_9().unwrap();
     production.command("run", 1).await;
     staging.verified(staging.start("run")).await;
@@ -75,7 +75,7 @@ async fn a_leased_sink_does_not_resume_into_another_target() {
     );
     fs::write(site.directory.join("mz-wasm-sink.toml"), config).unwrap();
     let mut host = site.start("run");
-    until(&mut host, async |_| {
+    host.until("a commit", async |_| {
         !site.status().await["frontier"].is_null()
     })
     .await;

@@ -4,7 +4,7 @@ use std::fs;
 
 use e2e::Host;
 
-use super::{ORDERS, Site, logged, until};
+use super::{ORDERS, Site};
 
 const ONCE: &str = "run --once";
 
@@ -13,7 +13,7 @@ impl Site {
     /// Returns the namespace that readers use.
     pub(super) async fn verified(&self, mut host: Host) -> String {
         let present = self.control.frontier(ORDERS).unwrap().unwrap();
-        until(&mut host, async |_| {
+        host.until("a commit", async |_| {
             let frontier = self.status().await["frontier"]
                 .as_str()
                 .map(str::parse::<u64>);
@@ -38,17 +38,17 @@ async fn turbopuffer_keeps_its_incarnation_until_the_ledger_is_lost_too() {
     // The ledger is found by the checkpoint, whatever the settings are.
     site.edit("[sink]", "[sink]\nmax_request_rows = 2");
     let mut host = site.start("run");
-    logged(&mut host, "resynced", 1).await;
+    host.until_logged("resynced").await;
     assert!(host.output().contains("rows=3"), "{}", host.output());
     site.control.swap_schemas("public", "green").unwrap();
-    logged(&mut host, "resynced", 2).await;
+    host.until_logged_times("resynced", 2).await;
     assert_eq!(site.verified(host).await, generation);
 
     fs::remove_dir_all(site.world.file("user-state")).unwrap();
     site.sql(&["DELETE FROM data.green WHERE k = 1"]).await;
     site.world.lose_history(ORDERS).await.unwrap();
     let mut host = site.start("run");
-    logged(&mut host, "taking a new snapshot instead", 1).await;
+    host.until_logged("taking a new snapshot instead").await;
     assert_ne!(site.verified(host).await, generation);
 }
 
@@ -109,10 +109,11 @@ async fn a_fenced_worker_without_a_ledger_writes_nothing_that_a_resync_would_mis
     // Without idle commits, only its next batch shows it that it was replaced.
     let mut fenced =
         site.start("run --set source.on_history_loss=resnapshot --set commit.idle_interval=10min");
-    until(&mut fenced, async |_| {
-        !site.status().await["frontier"].is_null()
-    })
-    .await;
+    fenced
+        .until("a commit", async |_| {
+            !site.status().await["frontier"].is_null()
+        })
+        .await;
     site.command(ONCE, 0).await;
     let generation = site.status().await["generation"].to_string();
 

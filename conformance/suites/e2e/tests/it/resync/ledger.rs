@@ -4,7 +4,7 @@ use std::fs;
 
 use e2e::PATIENCE;
 
-use super::{GAP, ORDERS, Site, logged};
+use super::{GAP, ORDERS, Site};
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long-running"]
@@ -16,13 +16,13 @@ async fn a_damaged_or_deleted_ledger_is_rebuilt_while_history_is_readable() {
     site.new_events();
     fs::write(site.file("ledger"), [7; 8192]).unwrap();
     let mut host = site.start("run");
-    logged(&mut host, "the ledger is rebuilt", 1).await;
+    host.until_logged("the ledger is rebuilt").await;
     assert!(host.output().contains("the ledger is missing"));
 
     fs::remove_file(site.file("ledger")).unwrap();
     site.sql(&["UPDATE data.blue SET v = 'x' WHERE k = 5"])
         .await;
-    logged(&mut host, "the ledger is rebuilt", 2).await;
+    host.until_logged_times("the ledger is rebuilt", 2).await;
     site.stop(host).await;
     assert_eq!(site.new_events(), [(5, false)]);
 
@@ -74,7 +74,7 @@ async fn without_ledger_and_history_a_sink_stops_and_each_choice_works() {
     let skip = "[source]\non_history_loss = 'skip-to-now'\nhold_limit = '15m'";
     site.edit("[source]", skip);
     let mut host = site.start("run");
-    logged(&mut host, "the ledger is rebuilt", 1).await;
+    host.until_logged("the ledger is rebuilt").await;
     site.stop(host).await;
     assert_eq!(site.new_events(), []);
 }
@@ -87,7 +87,7 @@ async fn deletes_that_a_new_key_makes_impossible_are_reported() {
     site.edit(r#"key = ["k"]"#, r#"key = ["k", "v"]"#);
     let output = site.command("resnapshot --yes", 0).await;
     assert!(output.contains("cannot send those deletes"), "{output}");
-    logged(&mut site.start("run"), "get no deletes", 1).await;
+    site.start("run").until_logged("get no deletes").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -117,7 +117,7 @@ async fn a_sink_that_has_lost_its_checkpoint_refuses_to_start_afresh() {
     // A rotated token makes another sink id, which may be intended.
     site.directory = first;
     let mut host = site.start(&format!("{run}?token=2"));
-    logged(&mut host, "A similar sink", 1).await;
+    host.until_logged("A similar sink").await;
     assert!(host.output().contains(&checkpoint));
     assert!(host.output().contains("pass --sink-id "));
     host.terminate().unwrap();

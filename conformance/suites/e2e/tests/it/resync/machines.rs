@@ -7,7 +7,7 @@ use e2e::PATIENCE;
 use pg_proxy::{Action, Cut, Proxy, Target};
 use postgres_server::Database;
 
-use super::{GAP, Site, logged};
+use super::{GAP, Site};
 
 const DISCARD: &str = "dlq discard --all --yes";
 
@@ -155,11 +155,11 @@ async fn state_in_the_target_database_is_the_same_at_another_address() {
 async fn a_command_at_another_address_leaves_the_files_of_a_running_worker() {
     let (site, _redis) = Site::with_redis("").await;
     let mut worker = site.start("run");
-    logged(&mut worker, "claimed the sink", 1).await;
+    worker.until_logged("claimed the sink").await;
     site.edit("redis://127.0.0.1", "redis://localhost");
     site.refuses(DISCARD, "foreign-state").await;
     site.command("resnapshot --yes", 0).await;
-    logged(&mut worker, "claimed the sink", 2).await;
+    worker.until_logged_times("claimed the sink", 2).await;
     assert!(
         !worker.output().contains("copy of its state"),
         "{}",

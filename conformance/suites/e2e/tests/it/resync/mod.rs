@@ -27,7 +27,6 @@ mod state;
 
 use std::ffi::OsStr;
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
 
 use e2e::{Ended, Host, PATIENCE, World, deliveries, mirror};
 use event_receiver::Server;
@@ -115,6 +114,7 @@ impl Site {
         let Ended {
             code: found,
             output,
+            ..
         } = self.start(line).end(PATIENCE).await.unwrap();
         assert_eq!(found, Some(code), "{line}: {output}");
         output
@@ -133,9 +133,9 @@ impl Site {
     }
 
     async fn status(&self) -> Value {
-        let output = self.command("status --json", 0).await;
-        // Log lines precede it.
-        serde_json::from_str(&output[output.find('{').unwrap()..]).unwrap()
+        let ended = self.start("status --json").end(PATIENCE).await.unwrap();
+        assert_eq!(ended.code, Some(0), "{}", ended.output);
+        serde_json::from_str(&ended.stdout).unwrap()
     }
 
     async fn sql(&self, statements: &[&str]) {
@@ -154,7 +154,10 @@ impl Site {
     /// Waits until the receiver equals the view.
     async fn mirrored(&self, host: &mut Host) {
         let view = self.world.contents(ORDERS).await.unwrap();
-        until(host, async |_| mirror(&self.receiver).unwrap() == view).await;
+        host.until("a receiver that equals the view", async |_| {
+            mirror(&self.receiver).unwrap() == view
+        })
+        .await;
     }
 
     /// The keys of the events since the last call, in order, each with whether it is of a resync.
@@ -193,20 +196,3 @@ impl Site {
 const GAP: [(i64, bool); 3] = [(1, true), (2, true), (7, true)];
 
 const FAST: &str = "[commit]\nidle_interval = '50ms'\n[retry]\nmin_backoff = '50ms'\nmax_backoff = '1s'\nattempts = 100";
-
-async fn until(host: &mut Host, condition: impl AsyncFn(&Host) -> bool) {
-    let deadline = Instant::now() + PATIENCE;
-    while !condition(host).await {
-        let is_alive = host.runs().unwrap() && Instant::now() < deadline;
-        assert!(is_alive, "{}", host.output());
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
-}
-
-/// Waits until the log has a string this many times.
-async fn logged(host: &mut Host, part: &str, times: usize) {
-    until(host, async |host| {
-        host.output().matches(part).count() >= times
-    })
-    .await;
-}

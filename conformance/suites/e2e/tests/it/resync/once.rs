@@ -6,7 +6,7 @@ use e2e::PATIENCE;
 use materialize_sim::Failure;
 use tokio::net::TcpSocket;
 
-use super::{GAP, ORDERS, Site, logged};
+use super::{GAP, ORDERS, Site};
 
 const ONCE: &str = "run --once";
 
@@ -108,7 +108,7 @@ async fn a_closed_port_fails_check_and_run_with_its_address() {
     }
     site.edit("attempts = 1", "attempts = 1000");
     let mut host = site.start(ONCE);
-    logged(&mut host, "cannot connect", 1).await;
+    host.until_logged("cannot connect").await;
     host.terminate().unwrap();
     let ended = host.end(PATIENCE).await.unwrap();
     assert!(!ended.output.contains("corrupt"), "{}", ended.output);

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
-use std::time::Duration;
 
 use e2e::PATIENCE;
 use redis_server::free_port;
@@ -11,7 +10,7 @@ use serde_json::Value;
 use tokio::net::TcpStream;
 use tokio::process::{Child, Command};
 
-use super::{ORDERS, Site, logged};
+use super::{ORDERS, Site};
 
 /// Prints the messages of the stream.
 const READ_STREAM: &str = "
@@ -54,18 +53,9 @@ async fn output(command: &mut Command) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
-async fn eventually(what: &str, condition: impl AsyncFn() -> bool) {
-    let wait = async {
-        while !condition().await {
-            tokio::time::sleep(Duration::from_millis(200)).await;
-        }
-    };
-    tokio::time::timeout(PATIENCE, wait).await.expect(what);
-}
-
 async fn listening(command: &mut Command, port: u16) -> Child {
     let child = command.spawn().unwrap();
-    eventually("a server", async || {
+    e2e::until("a server", async || {
         TcpStream::connect(("127.0.0.1", port)).await.is_ok()
     })
     .await;
@@ -127,7 +117,7 @@ async fn mariadb_equals_the_view_after_kills_and_lost_history() {
     let query = async |sql: &str| output(&mut client(sql)).await.trim().to_owned();
     let rows = async || query("SELECT group_concat(id, state ORDER BY id) FROM app.orders").await;
     let equals =
-        async |expected: &str| eventually(expected, async || rows().await == expected).await;
+        async |expected: &str| e2e::until(expected, async || rows().await == expected).await;
     let tables = std::fs::read_to_string(examples().join("mysql.sql")).unwrap();
     query(&format!("CREATE DATABASE app; USE app; {tables}")).await;
     let options = format!("{folder}/my.cnf");
@@ -152,10 +142,10 @@ async fn mariadb_equals_the_view_after_kills_and_lost_history() {
     let _lock = client("BEGIN; DELETE FROM app.orders WHERE id = 4; DO sleep(600)")
         .spawn()
         .unwrap();
-    eventually("the lock", async || is_running("DO sleep").await).await;
+    e2e::until("the lock", async || is_running("DO sleep").await).await;
     site.sql(&["UPDATE public.orders SET state = 'x'"]).await;
     program = start();
-    eventually("a blocked write", async || is_running("INSERT%(4,").await).await;
+    e2e::until("a blocked write", async || is_running("INSERT%(4,").await).await;
     program.kill().await.unwrap();
     running.kill().await.unwrap();
     let _running = listening(&mut server, port).await;
@@ -221,7 +211,7 @@ async fn nats_gets_the_deletes_and_no_unchanged_rows_after_kills_and_lost_histor
             .collect::<String>()
     };
     let equals =
-        async |expected: &str| eventually(expected, async || states().await == expected).await;
+        async |expected: &str| e2e::until(expected, async || states().await == expected).await;
     site.init(
         &format!("webhook --from public.orders --key id --to http://127.0.0.1:{http_port}"),
         "",
@@ -233,7 +223,7 @@ async fn nats_gets_the_deletes_and_no_unchanged_rows_after_kills_and_lost_histor
     running.kill().await.unwrap();
     let mut host = site.start("run");
     change(&site, "x", 2).await;
-    logged(&mut host, "503", 1).await;
+    host.until_logged("http-503").await;
     let _running = listening(&mut server, port).await;
     equals("x-cd").await;
 

@@ -5,7 +5,7 @@ use official_clients::Language;
 use serde_json::{Value, json};
 
 use super::dead_letters::terminate;
-use super::{ORDERS, Site, logged, until};
+use super::{ORDERS, Site};
 
 impl Site {
     async fn with_format(format: &str) -> Self {
@@ -24,7 +24,10 @@ impl Site {
     }
 
     async fn await_events(&self, host: &mut Host, count: usize) -> Vec<Value> {
-        until(host, async |_| self.receiver.received().len() >= count).await;
+        host.until("the events", async |_| {
+            self.receiver.received().len() >= count
+        })
+        .await;
         self.take_events()
     }
 }
@@ -51,7 +54,7 @@ async fn an_update_is_not_replayed_as_half_of_a_plain_diff() {
     site.refuse_bad(422);
     site.sql(&["UPDATE data.blue SET v = 'bad' WHERE k = 4"])
         .await;
-    logged(&mut host, "was not delivered to the target", 1).await;
+    host.until_logged("was not delivered to the target").await;
     site.committed(&mut host).await;
     terminate(host).await;
 
@@ -84,12 +87,15 @@ async fn previous_rows_survive_a_crash_a_resync_a_swap_and_a_replay() {
     let in_flight = site.refuse_bad(503);
     site.sql(&["UPDATE data.blue SET v = 'bad' WHERE k = 1"])
         .await;
-    until(&mut host, async |_| !in_flight.lock().unwrap().is_empty()).await;
+    host.until("an event in flight", async |_| {
+        !in_flight.lock().unwrap().is_empty()
+    })
+    .await;
     host.kill_9().unwrap();
     site.gap().await;
     site.receiver.refuse(|_| None);
     let mut host = site.start("run");
-    logged(&mut host, "resynced", 1).await;
+    host.until_logged("resynced").await;
     let events = site.take_events();
     let expected = [
         "1 update a bad",
@@ -106,7 +112,7 @@ async fn previous_rows_survive_a_crash_a_resync_a_swap_and_a_replay() {
     let refused = site.refuse_bad(422);
     site.sql(&["UPDATE data.blue SET v = 'bad' WHERE k = 4"])
         .await;
-    logged(&mut host, "was not delivered to the target", 1).await;
+    host.until_logged("was not delivered to the target").await;
     site.committed(&mut host).await;
     terminate(host).await;
     assert_eq!(
@@ -152,7 +158,10 @@ async fn a_repeated_snapshot_deletes_every_key_that_may_have_been_sent() {
         site.sql(statements).await;
         let in_flight = site.refuse_bad(503);
         let mut host = site.start("run");
-        until(&mut host, async |_| !in_flight.lock().unwrap().is_empty()).await;
+        host.until("an event in flight", async |_| {
+            !in_flight.lock().unwrap().is_empty()
+        })
+        .await;
         host.kill_9().unwrap();
         site.receiver.refuse(|_| None);
     };
@@ -187,7 +196,10 @@ async fn a_repeated_snapshot_deletes_every_key_that_may_have_been_sent() {
     let in_flight = site.refuse_bad(503);
     site.sql(&["UPDATE data.blue SET v = 'bad' WHERE k = 4"])
         .await;
-    until(&mut host, async |_| !in_flight.lock().unwrap().is_empty()).await;
+    host.until("an event in flight", async |_| {
+        !in_flight.lock().unwrap().is_empty()
+    })
+    .await;
     host.kill_9().unwrap();
     site.receiver.refuse(|_| None);
     site.sql(&["DELETE FROM data.blue WHERE k > 3"]).await;
@@ -244,7 +256,7 @@ async fn a_skipped_batch_keeps_its_undelivered_updates_whole() {
     site.await_events(&mut host, 5).await;
     site.refuse_bad(503);
     site.sql(&["UPDATE data.blue SET v = 'good'"]).await;
-    logged(&mut host, "a batch was skipped", 1).await;
+    host.until_logged("a batch was skipped").await;
     site.committed(&mut host).await;
     terminate(host).await;
     site.replayed().await;
@@ -299,7 +311,7 @@ async fn snapshots_resyncs_and_timestamps_may_exceed_the_memory_limit() {
     site.sql(&[&update("b")]).await;
     site.world.lose_history(ORDERS).await.unwrap();
     let mut host = site.start("run");
-    logged(&mut host, "resynced", 1).await;
+    host.until_logged("resynced").await;
     expect("update", Some("a"));
 
     site.sql(&[&update("c")]).await;
@@ -316,7 +328,7 @@ async fn a_running_sink_changes_its_format_with_a_snapshot() {
     site.refuse_bad(422);
     site.sql(&["UPDATE data.blue SET v = 'bad' WHERE k = 1"])
         .await;
-    logged(&mut host, "was not delivered to the target", 1).await;
+    host.until_logged("was not delivered to the target").await;
     site.committed(&mut host).await;
     terminate(host).await;
     site.receiver.refuse(|_| None);
@@ -379,7 +391,8 @@ for content_type, body in json.loads(os.environ['REQUESTS']):
         "DELETE FROM data.blue WHERE k = 1",
     ])
     .await;
-    until(&mut host, async |_| site.receiver.received().len() == 2).await;
+    host.until("two events", async |_| site.receiver.received().len() == 2)
+        .await;
     let received = site.receiver.received();
     let request = |it: &event_receiver::Received| {
         json!([it.header("content-type"), String::from_utf8_lossy(&it.body)])
@@ -413,7 +426,7 @@ async fn a_swap_after_skipped_history_invents_no_transitions() {
             site.edit(&skipping, &format!("{SKIP}{FOLLOW}"));
             predecessor = Some(std::mem::replace(&mut host, site.start("run")));
         }
-        logged(&mut host, "the ledger is rebuilt", 1).await;
+        host.until_logged("the ledger is rebuilt").await;
         drop(predecessor);
         site.take_events();
         site.sql(&[

@@ -4,7 +4,7 @@ use std::ffi::OsStr;
 
 use e2e::{Host, PATIENCE};
 
-use super::{FAST, Site, logged, until};
+use super::{FAST, Site};
 
 impl Site {
     fn init_query(&self, sql: &str) -> Host {
@@ -46,11 +46,11 @@ async fn a_swapped_input_is_resynced_even_if_the_worker_is_killed_halfway() {
     site.receiver
         .refuse(move |request| is_green(&request.body).then_some(503));
     let mut host = site.start("run");
-    until(&mut host, async |host| host.output().contains("503")).await;
+    host.until_logged("http-503").await;
     host.kill_9().unwrap();
     site.receiver.refuse(|_| None);
     let mut host = site.start("run");
-    logged(&mut host, "resynced", 1).await;
+    host.until_logged("resynced").await;
     site.mirrored(&mut host).await;
     let mut events = site.new_events();
     events.dedup();
@@ -69,7 +69,7 @@ async fn the_dead_letters_of_a_query_are_replayed_from_its_current_rows() {
     site.mirrored(&mut host).await;
     site.sql(&["INSERT INTO data.blue VALUES (8, 'one'), (8, 'two')"])
         .await;
-    logged(&mut host, "was not delivered to the target", 1).await;
+    host.until_logged("was not delivered to the target").await;
     site.committed(&mut host).await;
     host.terminate().unwrap();
     host.end(PATIENCE).await.unwrap();

@@ -4,7 +4,7 @@ use e2e::Host;
 use serde_json::Value;
 
 use super::dead_letters::terminate;
-use super::{FAST, ORDERS, Site, logged, until};
+use super::{FAST, ORDERS, Site};
 
 impl Site {
     /// `orders` has one key with two spellings, one other value with two, and a row without any.
@@ -39,7 +39,7 @@ impl Site {
         let deletes = gone.map(|row| (row, -1)).collect();
         self.control.apply("data.s", deletes).unwrap();
         self.control.start();
-        logged(host, "claimed the sink", 2).await;
+        host.until_logged_times("claimed the sink", 2).await;
         self.committed(host).await;
     }
 
@@ -55,7 +55,7 @@ impl Site {
     /// Upgrades the server with its history, and then deletes the row whose key is respelled.
     async fn upgrade_with_history(&self, host: &mut Host) {
         self.restart_upgraded(host).await;
-        logged(host, "may print other keys", 1).await;
+        host.until_logged("may print other keys").await;
         let time = self.control.frontier("data.s").unwrap().unwrap() - 1;
         let rows = self.control.fold("data.s", time).unwrap().into_keys();
         let respelled = rows.filter(|row| row[1].as_deref() == Some("key"));
@@ -126,7 +126,8 @@ async fn a_document_moves_to_the_id_of_its_new_spelling() {
     let output = site.command("verify", 0).await;
     assert!(output.contains("2 rows are equal"), "{output}");
     site.sql(&["DELETE FROM data.s WHERE v = 'key'"]).await;
-    until(&mut host, async |_| site.documents().await.len() == 1).await;
+    host.until("one document", async |_| site.documents().await.len() == 1)
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -137,7 +138,8 @@ async fn no_document_stays_under_its_old_id_if_the_history_is_retained() {
     site.init_turbopuffer().await;
     let mut host = site.start("run");
     site.upgrade_with_history(&mut host).await;
-    until(&mut host, async |_| site.documents().await.len() == 2).await;
+    host.until("two documents", async |_| site.documents().await.len() == 2)
+        .await;
     terminate(host).await;
     let output = site.command("run --once", 0).await;
     assert!(!output.contains("may print other keys"), "{output}");
@@ -153,7 +155,7 @@ async fn a_webhook_gets_no_delete_for_the_old_spelling_if_the_history_is_retaine
         site.edit("[sink]", &format!("[sink]\nrequest_per = '{request_per}'"));
         let mut host = site.start("run");
         site.restart_upgraded(&mut host).await;
-        logged(&mut host, "claimed the sink", 2).await;
+        host.until_logged_times("claimed the sink", 2).await;
         site.committed(&mut host).await;
         assert_eq!(site.take_operations(), [""; 0]);
 

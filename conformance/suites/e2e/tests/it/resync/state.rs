@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use serde_json::Value;
 
-use super::{GAP, ORDERS, Site, logged};
+use super::{GAP, ORDERS, Site};
 
 impl Site {
     /// A file that `status` shows.
@@ -278,7 +278,9 @@ async fn outlive_the_view(site: &Site, has_state: bool) {
     site.run_once().await;
     site.sql(&["DROP MATERIALIZED VIEW public.orders"]).await;
     if has_state {
-        logged(&mut site.start("run"), "waiting for another object", 1).await;
+        site.start("run")
+            .until_logged("waiting for another object")
+            .await;
     } else {
         fs::remove_dir_all(site.world.file("user-state")).unwrap();
     }

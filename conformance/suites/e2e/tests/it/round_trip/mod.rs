@@ -7,9 +7,10 @@ mod typed;
 mod values;
 
 use std::path::Path;
-use std::time::{Duration, Instant};
 
-use e2e::{Ended, Host, PATIENCE, Postgres, Random, Redis, Search, Table, World, edited, guest};
+use e2e::{
+    Ended, Host, PATIENCE, Postgres, Random, Redis, Search, Table, Wait, World, edited, guest,
+};
 use materialize_sim::Column;
 use serde_json::{Value, json};
 
@@ -83,23 +84,20 @@ fn table_with(world: &World, constants: &[(Column, &str)]) -> Table {
 
 /// Waits for the snapshot, which has all rows, and compares the target.
 async fn assert_equal(world: &World, component: &Path, mut host: Host, rejected: u64) {
-    let started = Instant::now();
+    let mut wait = Wait::new("the snapshot").within(3 * PATIENCE);
     let ended = loop {
         let ended = verify(world, component, &["--json"]).await;
         if !ended.output.contains("nothing-committed") {
             break ended;
         }
-        let is_waiting = host.runs().unwrap() && started.elapsed() < 3 * PATIENCE;
-        assert!(is_waiting, "{}", host.output());
-        tokio::time::sleep(Duration::from_millis(200)).await;
+        wait.pending_on(&mut host, ()).await.unwrap();
     };
     assert_report(world, component, ended, &host.output(), rejected).await;
 }
 
 /// Checks the result of `verify --json`. `log` is the worker's output.
 async fn assert_report(world: &World, component: &Path, ended: Ended, log: &str, rejected: u64) {
-    let line = ended.output.lines().find(|line| line.starts_with('{'));
-    let report: Value = serde_json::from_str(line.expect(&ended.output)).unwrap();
+    let report: Value = serde_json::from_str(&ended.stdout).expect(&ended.output);
     let view = &report["views"][0];
     if ended.code != Some(0) {
         let shown = verify(world, component, &["--values", "--show", "2"]).await;

@@ -182,12 +182,14 @@ async fn play(kind: Kind, actions: &[Action]) {
                     ended.output
                 );
                 if code == "settings-changed" {
-                    let Ended { code, output } = sink.command("check").await;
+                    let Ended { code, output, .. } = sink.command("check").await;
                     assert!(code == Some(1) && output.contains(advice), "{output}");
                 }
             }
             AdvisedCommand => {
-                let (_, rest) = error.rsplit_once("`mz-wasm-sink ").unwrap();
+                // A note after the advice may name `status --failure`.
+                let mut commands = error.rsplit("`mz-wasm-sink ");
+                let rest = commands.find(|rest| !rest.starts_with("status")).unwrap();
                 let (command, _) = rest.split_once('`').unwrap();
                 // `command` adds the same component and file.
                 let words = command.split(' ');

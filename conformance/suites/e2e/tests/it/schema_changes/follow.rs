@@ -151,7 +151,7 @@ async fn a_receiver_gets_each_row_once_more_after_its_columns_were_replaced() {
     );
     let mut host = sink.spawn("run");
     let mut committed = async || {
-        let (started, time) = (Instant::now(), sink.now().await);
+        let time = sink.now().await;
         let frontier = || {
             let text = std::fs::read_to_string(sink.world.file("events")).ok()?;
             text.split_once(r#""frontier":""#)?
@@ -161,14 +161,8 @@ async fn a_receiver_gets_each_row_once_more_after_its_columns_were_replaced() {
                 .parse::<u64>()
                 .ok()
         };
-        while frontier() <= Some(time) {
-            assert!(
-                host.runs().unwrap() && started.elapsed() < PATIENCE,
-                "{}",
-                host.output()
-            );
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
+        host.until("a commit", async |_| frontier() > Some(time))
+            .await;
     };
     committed().await;
     sink.control.swap_schemas("blue", "green").unwrap();

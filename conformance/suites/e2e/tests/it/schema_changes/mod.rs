@@ -8,9 +8,8 @@ mod postgres;
 use std::ffi::OsStr;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
-use e2e::{Committed, Ended, Host, PATIENCE, Postgres, Search, Table, World, edited};
+use e2e::{Committed, Ended, Host, PATIENCE, Postgres, Search, Table, Wait, World, edited};
 use materialize_sim::Control;
 use serde_json::Value;
 
@@ -197,18 +196,14 @@ impl Deployed {
 
     /// Waits for two commits, because aliases move after the first.
     async fn caught_up(&self, host: &mut Host) {
-        let (started, mut time, mut commits) = (Instant::now(), self.now().await, 0);
+        let mut wait = Wait::new("two commits");
+        let (mut time, mut commits) = (self.now().await, 0);
         let reader = match &self.postgres {
             Some(postgres) => Some(postgres.connect().await.unwrap()),
             None => None,
         };
         while commits < 2 {
-            assert!(
-                host.runs().unwrap() && started.elapsed() < PATIENCE,
-                "{}",
-                host.output()
-            );
-            tokio::time::sleep(Duration::from_millis(50)).await;
+            wait.pending_on(host, commits).await.unwrap();
             let frontier = match &reader {
                 Some(reader) => {
                     // The table does not exist before the first start.
@@ -238,16 +233,4 @@ impl Deployed {
 async fn stop(host: Host) -> String {
     host.terminate().unwrap();
     host.end(PATIENCE).await.unwrap().assert_clean()
-}
-
-async fn logged(host: &mut Host, text: &str) {
-    let started = Instant::now();
-    while !host.output().contains(text) {
-        assert!(
-            host.runs().unwrap() && started.elapsed() < PATIENCE,
-            "{}",
-            host.output()
-        );
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
 }

@@ -45,7 +45,7 @@ async fn a_lock_timeout_a_kill_and_a_rollback_leave_the_old_shape() {
     sink.create("green.t", "k bigint, w text", "(9, 'x')").await;
     sink.control.swap_schemas("blue", "green").unwrap();
     let mut host = sink.spawn("run");
-    logged(&mut host, "lock timeout").await;
+    host.until_logged("lock timeout").await;
     host.kill_9().unwrap();
     sink.control.swap_schemas("blue", "green").unwrap();
     let log = stop(sink.running().await).await;
@@ -54,7 +54,7 @@ async fn a_lock_timeout_a_kill_and_a_rollback_leave_the_old_shape() {
 
     sink.control.swap_schemas("blue", "green").unwrap();
     let mut host = sink.spawn("run");
-    logged(&mut host, "lock timeout").await;
+    host.until_logged("lock timeout").await;
     drop(reader);
     sink.verified(&mut host).await;
 }

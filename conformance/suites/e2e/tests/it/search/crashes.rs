@@ -154,12 +154,13 @@ async fn kill_at_random(search: &Search, table: &Table, longest_ms: u64) {
     let writer = tokio::spawn(change(world, name, random.fork(), traffic.clone()));
     let mut last = 0;
     for round in 0..12 {
-        let host = search.host(table).unwrap();
+        let mut host = search.host(table).unwrap();
         // On a busy machine, no worker may live long enough to commit.
-        let started = std::time::Instant::now();
-        while round == 6 && search.committed().await.unwrap().is_none() {
-            assert!(started.elapsed() < e2e::PATIENCE, "{}", host.output());
-            tokio::time::sleep(Duration::from_millis(50)).await;
+        if round == 6 {
+            host.until("a commit", async |_| {
+                search.committed().await.unwrap().is_some()
+            })
+            .await;
         }
         let life = Duration::from_millis(50 + random.below(longest_ms * search.world.pace()));
         tokio::time::sleep(life).await;

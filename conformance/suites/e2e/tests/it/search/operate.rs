@@ -1,7 +1,7 @@
 //! What an operator does to a deployed sink.
 #![allow(clippy::unwrap_used, reason = "only tests use it")]
 
-use e2e::{Ended, Host, PATIENCE, Search, Table, World};
+use e2e::{Ended, Host, PATIENCE, Search, Table, Wait, World};
 use opensearch_sim::Product;
 use serde_json::{Value, json};
 
@@ -66,13 +66,16 @@ async fn every_type_is_equal_when_it_is_read_back() {
             .host_with(&format!("{config}fields = {{ {fields} }}\n"))
             .unwrap();
         let time = search.world.now(&types).await.unwrap();
-        while !matches!(search.committed().await.unwrap(), Some(c) if c.frontier > time) {
-            assert!(host.runs().unwrap(), "{}", host.output());
-            tokio::time::sleep(std::time::Duration::from_millis(10)).await;
-        }
+        host.until("a commit", async |_| {
+            search
+                .committed()
+                .await
+                .unwrap()
+                .is_some_and(|committed| committed.frontier > time)
+        })
+        .await;
         let verified = command(&search, "verify -- --json").await;
-        let line = verified.output.lines().find(|line| line.starts_with('{'));
-        let report: Value = serde_json::from_str(line.expect(&verified.output)).unwrap();
+        let report: Value = serde_json::from_str(&verified.stdout).expect(&verified.output);
         let view = &report["views"][0];
         assert_eq!(view["equal"], count, "{view}");
         assert_eq!(view["not_compared"], json!([]), "{view}");
@@ -106,13 +109,9 @@ async fn a_new_snapshot_moves_readers_and_a_retired_sink_leaves_nothing_behind()
     let mut host = search.host(&table).unwrap();
     let before = search.caught_up(&table, &mut host).await.unwrap();
     command(&search, "resnapshot -- --yes").await.assert_clean();
-    let started = std::time::Instant::now();
-    loop {
-        let after = search.caught_up(&table, &mut host).await.unwrap();
-        if after.namespace != before.namespace {
-            break;
-        }
-        assert!(started.elapsed() < PATIENCE, "{}", host.output());
+    let mut wait = Wait::new("a new index");
+    while search.caught_up(&table, &mut host).await.unwrap().namespace == before.namespace {
+        wait.pending_on(&mut host, ()).await.unwrap();
     }
     host.kill_9().unwrap();
     let retired = command(&search, "retire -- --yes").await.assert_clean();
@@ -293,15 +292,14 @@ async fn compare_rewritten(search: &Search, setting: &str) {
     let mut host = search
         .host_with(&(search.config(&table).unwrap() + &fields))
         .unwrap();
-    while search
-        .documents()
-        .await
-        .unwrap()
-        .is_none_or(|it| it.is_empty())
-    {
-        assert!(host.runs().unwrap(), "{}", host.output());
-        tokio::time::sleep(std::time::Duration::from_millis(10)).await;
-    }
+    host.until("a document", async |_| {
+        search
+            .documents()
+            .await
+            .unwrap()
+            .is_some_and(|found| !found.is_empty())
+    })
+    .await;
     command(search, "verify").await.assert_clean();
     let update = format!("/{}/_update/{json}?refresh=true", search.alias);
     let edit = json!({ "doc": { "j": { "b": 0.00002 } } });

@@ -1,7 +1,7 @@
 //! What readers see, and how they find out whether it is complete.
 #![allow(clippy::unwrap_used, reason = "only tests use it")]
 
-use e2e::{API_KEY, PATIENCE, SOON, Search, World, edited, late};
+use e2e::{API_KEY, PATIENCE, Search, World, edited, late};
 use official_clients::Language;
 use opensearch_sim::{Fault, FaultRule, Match};
 use serde_json::{Value, json};
@@ -89,9 +89,10 @@ async fn the_program_of_the_readme_leaves_out_what_is_newer_and_tells_whether_th
     host.pause(true).unwrap();
     search.server.clear_faults();
     search.server.add_faults([late("PUT", "/e2e-control", "")]);
-    while search.server.held() > 0 {
-        tokio::task::yield_now().await;
-    }
+    e2e::until("the release of the rows", async || {
+        search.server.held() == 0
+    })
+    .await;
     host.pause(false).unwrap();
     search.held(1, &mut host).await.unwrap();
     // On a busy machine, the held request would time out and be repeated during the lookup.
@@ -122,7 +123,7 @@ async fn a_full_disk_stops_the_sink_with_the_remedy_and_a_start_goes_on() {
         .await
         .unwrap();
     run(&search, &table, &["UPDATE t SET v = 'new'"]).await;
-    let ended = host.end(SOON).await.unwrap();
+    let ended = host.end(PATIENCE).await.unwrap();
     ended.assert(3, &["flood-stage", "free some space", "(index-blocked)"]);
     search
         .ask("PUT", &settings, &block(json!(null)))
@@ -138,13 +139,23 @@ async fn a_wrong_password_and_a_taken_alias_are_told_at_the_start() {
     let table = table(&search, 3).await;
     let config = search.config(&table).unwrap();
     let other = edited(&config, "env = \"TURBOPUFFER_API_KEY\"", "env = \"PATH\"");
-    let ended = search.host_with(&other).unwrap().end(SOON).await.unwrap();
+    let ended = search
+        .host_with(&other)
+        .unwrap()
+        .end(PATIENCE)
+        .await
+        .unwrap();
     ended.assert(1, &["(unauthorized)", "Check `headers`"]);
     search
         .ask("PUT", "/archive", &json!({ "aliases": { "e2e": {} } }))
         .await
         .unwrap();
-    let ended = search.host_with(&config).unwrap().end(SOON).await.unwrap();
+    let ended = search
+        .host_with(&config)
+        .unwrap()
+        .end(PATIENCE)
+        .await
+        .unwrap();
     ended.assert(
         1,
         &["(alias-taken)", "`archive`", "set `index` to another name"],
@@ -184,10 +195,14 @@ async fn failed_items_cost_only_themselves() {
     )
     .await;
     let time = search.world.now(&table).await.unwrap();
-    while search.committed().await.unwrap().unwrap().frontier <= time {
-        assert!(host.runs().unwrap(), "{}", host.output());
-        tokio::time::sleep(std::time::Duration::from_millis(10)).await;
-    }
+    host.until("a commit", async |_| {
+        search
+            .committed()
+            .await
+            .unwrap()
+            .is_some_and(|committed| committed.frontier > time)
+    })
+    .await;
     let found = search.documents().await.unwrap().unwrap();
     assert_eq!(found.len(), 49);
     assert!(found.iter().all(|document| document["k"] != 7));

@@ -1,13 +1,13 @@
 //! The sinks of a process share a budget for the memory of Materialize.
 
 use std::fs;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use e2e::{Directory, Host, Kv, PATIENCE, Table, World};
 use materialize_sim::Control;
 use serde_json::Value;
 
-use super::{command, says};
+use super::command;
 
 const BUDGET: u64 = 1 << 20;
 
@@ -25,6 +25,7 @@ async fn directory(sinks: usize, tables: usize) -> (Directory, Control) {
     let control = world.control().unwrap();
     let kv = Kv::with(world, "kv-rust").await.unwrap();
     let directory = Directory::with(kv, sinks, tables).await.unwrap();
+    directory.seed_cache(directory.kv.component()).unwrap();
     directory.commit_rarely().unwrap();
     for (name, ..) in &directory.sinks {
         let file = directory.path(&format!("sinks/{name}.toml"));
@@ -43,15 +44,6 @@ fn insert(control: &Control, table: &Table, keys: std::ops::Range<usize>, bytes:
     control.apply(&table.name, keys.map(row).collect()).unwrap();
 }
 
-async fn until(host: &mut Host, what: &str, mut is_true: impl AsyncFnMut() -> bool) {
-    let started = Instant::now();
-    while !is_true().await {
-        let goes_on = started.elapsed() < PATIENCE && host.runs().unwrap();
-        assert!(goes_on, "no {what}:\n{}", host.output());
-        tokio::time::sleep(Duration::from_millis(250)).await;
-    }
-}
-
 async fn statuses(directory: &Directory) -> Vec<Value> {
     let listed = command(directory, "sinks --json").await;
     let parse = |line| serde_json::from_str(line).ok();
@@ -66,7 +58,7 @@ async fn queued(directory: &Directory) -> Vec<Value> {
 
 async fn delivered(directory: &Directory, host: &mut Host, rows: impl Fn(usize) -> usize) {
     for (sink, (name, table, kv)) in directory.sinks.iter().enumerate() {
-        until(host, name, async || {
+        host.until(name, async |_| {
             let stored = kv.stored().unwrap();
             stored.is_some_and(|stored| stored.texts(&table.name).count() == rows(sink))
         })
@@ -86,14 +78,15 @@ async fn a_hundred_sinks_stay_within_the_budget_after_a_server_restart() {
         _ => (10, 750),
     };
     let mut host = directory.serve(&[]).unwrap();
-    until(&mut host, "start", async || {
+    host.until("start", async |_| {
         let sinks = statuses(&directory).await;
         sinks.iter().filter(|it| it["state"] == "running").count() == 100
     })
     .await;
 
     control.stop();
-    until(&mut host, "stop", async || control.connections() == 0).await;
+    host.until("stop", async |_| control.connections() == 0)
+        .await;
     control.withhold_results(true);
     for (index, table) in tables.clone().enumerate() {
         let (rows, bytes) = changes(index);
@@ -101,10 +94,8 @@ async fn a_hundred_sinks_stay_within_the_budget_after_a_server_restart() {
     }
     let frontier = || control.frontier(&directory.sinks[0].1.name).unwrap();
     let stopped = frontier().unwrap();
-    until(&mut host, "outage", async || {
-        frontier() > Some(stopped + 3000)
-    })
-    .await;
+    host.until("outage", async |_| frontier() > Some(stopped + 3000))
+        .await;
     for table in tables.take(13) {
         control.compact(&table.name, u64::MAX).unwrap();
     }
@@ -112,13 +103,13 @@ async fn a_hundred_sinks_stay_within_the_budget_after_a_server_restart() {
 
     // No result is delivered, so without the budget the server would now hold all of them: 5 MiB.
     // The pools have room for one slice, and for at most 16 other reads.
-    until(&mut host, "queue", async || {
+    host.until("queue", async |_| {
         let queued = queued(&directory).await;
         assert!(queued.iter().all(|sink| sink["stuck"].is_null()));
         queued.len() >= 83
     })
     .await;
-    says(&mut host, "queued: other reads occupy").await;
+    host.until_logged("queued: other reads occupy").await;
     control.withhold_results(false);
     delivered(&directory, &mut host, |sink| changes(sink).0).await;
     let peak = control.take_peak_buffered_bytes();
@@ -135,7 +126,7 @@ async fn a_paused_sink_frees_the_budget_and_a_queued_one_stops_cleanly() {
     control.withhold_results(true);
     let mut host = directory.serve(&[]).unwrap();
     let mut waiting = Vec::new();
-    until(&mut host, "queue", async || {
+    host.until("queue", async |_| {
         waiting = queued(&directory).await;
         waiting.len() == 1
     })
@@ -146,17 +137,15 @@ async fn a_paused_sink_frees_the_budget_and_a_queued_one_stops_cleanly() {
         "acme/s0"
     };
     command(&directory, &format!("pause {reader}")).await;
-    until(&mut host, "turn", async || {
+    host.until("turn", async |_| {
         let sinks = statuses(&directory).await;
         let is = |state: &str| sinks.iter().any(|sink| sink["state"] == state);
         is("paused") && is("snapshot")
     })
     .await;
     command(&directory, &format!("resume {reader}")).await;
-    until(&mut host, "queue", async || {
-        queued(&directory).await.len() == 1
-    })
-    .await;
+    host.until("queue", async |_| queued(&directory).await.len() == 1)
+        .await;
     host.terminate().unwrap();
     let ended = host.end(PATIENCE).await.unwrap();
     assert_eq!(ended.code, Some(0), "{}", ended.output);

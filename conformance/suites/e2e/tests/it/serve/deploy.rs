@@ -3,9 +3,7 @@
 use std::collections::BTreeMap;
 use std::fs;
 
-use e2e::{Directory, Ended, Host, PATIENCE};
-
-use super::says;
+use e2e::{Directory, Ended, Host, PATIENCE, Wait};
 
 pub(super) const DEPLOY: &str = "acme-deploys-0123456789";
 pub(super) const STATUS: &str = "acme-looks-0123456789";
@@ -69,7 +67,7 @@ impl Fixture {
 
     async fn serve(directory: &Directory) -> (Host, String) {
         let mut host = directory.serve(&[]).unwrap();
-        says(&mut host, "serving").await;
+        host.until_logged("serving").await;
         let output = host.output();
         let url = output.split_once("health are at ").unwrap().1;
         (host, url.split([';', '\n']).next().unwrap().to_owned())
@@ -411,16 +409,11 @@ async fn a_crash_during_an_update_leaves_one_whole_version() {
     // The new component is staged, and being compiled.
     let folder = fixture.directory.path("sinks/acme");
     let is_component = |entry: &fs::DirEntry| entry.path().extension() == Some("wasm".as_ref());
-    while fs::read_dir(&folder)
-        .unwrap()
-        .flatten()
-        .filter(is_component)
-        .count()
-        < 2
-        && client.runs().unwrap()
-    {
-        tokio::time::sleep(std::time::Duration::from_millis(2)).await;
-    }
+    e2e::until("the staged component", async || {
+        let files = fs::read_dir(&folder).unwrap().flatten();
+        files.filter(is_component).count() >= 2 || !client.runs().unwrap()
+    })
+    .await;
     fixture.host.kill_9().unwrap();
     client.end(PATIENCE).await.unwrap();
     (fixture.host, fixture.url) = Fixture::serve(&fixture.directory).await;
@@ -459,6 +452,9 @@ async fn the_project_of_new_is_deployed_without_the_settings_of_the_operator() {
 async fn an_ungranted_url_is_refused_in_a_deployment_an_edit_and_a_rollback() {
     let mut fixture = Fixture::start().await;
     let (directory, server) = (&fixture.directory, fixture.directory.kv.server.url());
+    directory
+        .seed_cache(&e2e::guest("webhook").unwrap())
+        .unwrap();
     let source = format!("materialize.public.{}", directory.sinks[0].1.name);
     let config = |url: &str| {
         format!(
@@ -482,11 +478,10 @@ async fn an_ungranted_url_is_refused_in_a_deployment_an_edit_and_a_rollback() {
 
     let edited = config("https://hooks.test/a");
     directory.write("sinks/acme/hook.toml", &edited).unwrap();
-    says(
-        &mut fixture.host,
-        "so the sink continues unchanged: sink.url",
-    )
-    .await;
+    fixture
+        .host
+        .until_logged("so the sink continues unchanged: sink.url")
+        .await;
     let restored = config(&format!("{server}/new"));
     for (text, is_refused) in [
         (&*edited, true),
@@ -495,13 +490,13 @@ async fn an_ungranted_url_is_refused_in_a_deployment_an_edit_and_a_rollback() {
         (&*restored, false),
     ] {
         directory.write("sinks/acme/hook.toml", text).unwrap();
-        let started = std::time::Instant::now();
+        let mut wait = Wait::new(format!("the verdict on {text:?}"));
         loop {
             let listed = fixture.run(STATUS, "sinks").await.output;
             if listed.contains("runs a previous version") == is_refused {
                 break;
             }
-            assert!(started.elapsed() < PATIENCE, "{text}: {listed}");
+            wait.pending(listed).await.unwrap();
         }
     }
 

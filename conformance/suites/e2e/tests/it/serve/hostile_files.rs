@@ -6,8 +6,6 @@ use std::time::Duration;
 
 use e2e::{Directory, PATIENCE};
 
-use super::says;
-
 /// Sinks 0 and 1 are of the tenant `acme`, 2 and 3 of `other`.
 async fn two_of_each() -> Directory {
     Directory::new(2).await.unwrap()
@@ -35,8 +33,9 @@ async fn files_and_links_of_a_tenant_do_not_keep_others_from_starting() {
         directory.insert(good, 1).await.unwrap();
         directory.caught_up(good, &mut host).await.unwrap();
     }
-    says(&mut host, "tables are nested too deep").await;
-    says(&mut host, "the key path to this value is too long").await;
+    host.until_logged("tables are nested too deep").await;
+    host.until_logged("the key path to this value is too long")
+        .await;
     host.terminate().unwrap();
     let ended = host.end(PATIENCE).await.unwrap();
     assert_eq!(ended.code, Some(0), "{}", ended.output);
@@ -63,8 +62,9 @@ async fn what_is_withdrawn_ends_a_sink_whose_file_is_never_at_rest() {
     // Nothing in serve.toml can delay it either.
     directory.write("serve.toml", "half a fi").unwrap();
     fs::remove_file(directory.path("tenants/acme.toml")).unwrap();
-    says(&mut host, "sink=acme/s0").await;
-    says(&mut host, "because of the operator's current grants").await;
+    host.until_logged("sink=acme/s0").await;
+    host.until_logged("because of the operator's current grants")
+        .await;
     touching.abort();
     let (_, table, kv) = &directory.sinks[0];
     kv.world.unsubscribed(table).await.unwrap();
@@ -84,7 +84,7 @@ async fn a_sink_with_a_mistake_goes_on_when_the_operator_writes_a_comment() {
     directory.insert(0, 1).await.unwrap();
     directory.caught_up(0, &mut host).await.unwrap();
     directory.write("sinks/acme/s0.toml", "half a fi").unwrap();
-    says(&mut host, "s0.toml:1: invalid TOML").await;
+    host.until_logged("s0.toml:1: invalid TOML").await;
     let file = "tenants/acme.toml";
     let text = fs::read_to_string(directory.path(file)).unwrap();
     directory
@@ -104,11 +104,8 @@ async fn a_sink_with_a_mistake_goes_on_when_the_operator_writes_a_comment() {
     directory.insert(1, 1).await.unwrap();
     directory.caught_up(1, &mut host).await.unwrap();
     fs::write(&component, "cut").unwrap();
-    says(
-        &mut host,
-        "the change is invalid, so the sink continues unchanged",
-    )
-    .await;
+    host.until_logged("the change is invalid, so the sink continues unchanged")
+        .await;
     let more = text.replacen(
         "grants.http = [",
         "grants.http = ['https://other.example', ",
@@ -116,7 +113,8 @@ async fn a_sink_with_a_mistake_goes_on_when_the_operator_writes_a_comment() {
     );
     assert_ne!(more, text);
     directory.write(file, &more).unwrap();
-    says(&mut host, "with the operator's current grants").await;
+    host.until_logged("with the operator's current grants")
+        .await;
     directory.insert(1, 2).await.unwrap();
     directory.caught_up(1, &mut host).await.unwrap();
 }

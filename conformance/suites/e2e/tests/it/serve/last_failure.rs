@@ -6,7 +6,6 @@ use materialize_sim::Failure;
 use serde_json::Value;
 
 use super::deploy::{DEPLOY, Fixture, Prints, RECOVERY, STATUS};
-use super::says;
 use crate::admin::{TOKEN, address, client};
 
 const RESPONSE: &str = "ordered by a fault rule";
@@ -27,7 +26,7 @@ async fn only_a_recovery_token_and_the_local_user_see_a_response_until_remove() 
     }]);
     fixture.directory.insert(0, 1).await.unwrap();
     let advised = "status acme/s0 --failure";
-    says(&mut fixture.host, advised).await;
+    fixture.host.until_logged(advised).await;
     fixture.run(RECOVERY, advised).await.prints(RESPONSE);
     fixture.locally(advised).await.prints(RESPONSE);
     for token in [STATUS, DEPLOY] {
@@ -93,7 +92,7 @@ async fn only_a_recovery_token_and_the_local_user_see_a_response_until_remove() 
         })
     }]);
     fixture.directory.insert(0, 3).await.unwrap();
-    says(&mut fixture.host, "trying again").await;
+    fixture.host.until_logged("trying again").await;
     fixture.run(RECOVERY, advised).await.prints(RESPONSE);
     fixture
         .directory
@@ -101,20 +100,11 @@ async fn only_a_recovery_token_and_the_local_user_see_a_response_until_remove() 
         .unwrap();
     is_forgotten(&fixture).await;
     std::fs::remove_file(fixture.directory.path("sinks/acme/s0.toml")).unwrap();
-    eventually(async || !file.exists()).await;
-}
-
-async fn eventually(is_true: impl AsyncFn() -> bool) {
-    let wait = async {
-        while !is_true().await {
-            tokio::time::sleep(std::time::Duration::from_millis(100)).await;
-        }
-    };
-    tokio::time::timeout(e2e::PATIENCE, wait).await.unwrap();
+    e2e::until("the removal of the file", async || !file.exists()).await;
 }
 
 async fn is_forgotten(fixture: &Fixture) {
-    eventually(async || {
+    e2e::until("the status", async || {
         let shown = fixture.run(RECOVERY, "status s0 --failure").await;
         !shown.output.contains(RESPONSE)
     })
@@ -133,6 +123,7 @@ async fn a_stalled_source_is_named_unless_it_is_outside_the_tenants_objects() {
     world.sql(&objects).await.unwrap();
     let kv = Kv::with(world, "kv-rust").await.unwrap();
     let directory = Directory::with(kv, 1, 2).await.unwrap();
+    directory.seed_cache(directory.kv.component()).unwrap();
     let own = directory.sinks[0].1.name.clone();
     let text = std::fs::read_to_string(directory.path("sinks/other/s0.toml")).unwrap();
     let text = e2e::edited(&text, &directory.sinks[1].1.name, "derived");
@@ -159,8 +150,8 @@ async fn a_stalled_source_is_named_unless_it_is_outside_the_tenants_objects() {
     control.hold_frontier("derived", true).unwrap();
     let named = format!("the source materialize.public.{own} is stalled");
     let unnamed = "a source outside the tenant's objects is stalled";
-    says(&mut host, &named).await;
-    says(&mut host, unnamed).await;
+    host.until_logged(&named).await;
+    host.until_logged(unnamed).await;
 
     let folder = directory.path("");
     let command = async |words: &str| {
@@ -213,7 +204,7 @@ async fn a_stalled_source_is_named_unless_it_is_outside_the_tenants_objects() {
     control.hold_frontier(&own, false).unwrap();
     directory.insert(0, 1).await.unwrap();
     directory.caught_up(0, &mut host).await.unwrap();
-    says(&mut host, "advances again").await;
+    host.until_logged("advances again").await;
     let status: Value = serde_json::from_str(&get("/api/v1/sinks/acme/s0").await).unwrap();
     assert!(
         status["stale"].is_null() && status["retries"] == 0,

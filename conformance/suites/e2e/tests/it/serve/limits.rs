@@ -5,7 +5,6 @@ use std::path::Path;
 use e2e::{Directory, Host, PATIENCE};
 
 use super::deploy::{DEPLOY, Fixture, STATUS};
-use super::says;
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the test components"]
@@ -17,7 +16,7 @@ async fn a_copied_tenant_file_gives_no_access_and_fails_the_plan() {
         .write("tenants/other.toml", &copied)
         .unwrap();
     let both = "tenants/acme.toml: deploy_token and tenants/other.toml: deploy_token";
-    says(&mut fixture.host, both).await;
+    fixture.host.until_logged(both).await;
     for (token, words) in [(DEPLOY, "remove s0"), (STATUS, "sinks")] {
         fixture
             .run(token, words)
@@ -54,9 +53,9 @@ async fn sinks_run_in_a_small_address_space_and_their_key_watches_are_reported()
         directory.insert(sink, 1).await.unwrap();
         directory.caught_up(sink, &mut host).await.unwrap();
     }
-    says(&mut host, "cannot reserve address space").await;
+    host.until_logged("cannot reserve address space").await;
     let warning = "tenant acme can keep up to 9 connections";
-    says(&mut host, warning).await;
+    host.until_logged(warning).await;
     let plan = start("plan").end(PATIENCE).await.unwrap();
     assert!(
         plan.code == Some(0) && plan.output.contains(warning),

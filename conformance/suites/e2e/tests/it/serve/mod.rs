@@ -12,18 +12,8 @@ mod recovery;
 mod standby;
 
 use std::fs;
-use std::time::{Duration, Instant};
 
-use e2e::{Directory, Host, PATIENCE};
-
-pub(crate) async fn says(host: &mut Host, text: &str) {
-    let started = Instant::now();
-    while !host.output().contains(text) {
-        let goes_on = started.elapsed() < PATIENCE && host.runs().unwrap();
-        assert!(goes_on, "{text:?} is not in:\n{}", host.output());
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
-}
+use e2e::{Directory, Host, PATIENCE, Wait};
 
 /// The line of `serve.toml` that keeps `serve` and `plan` from compiling this component again.
 pub(crate) fn shared_cache(component: &str) -> String {
@@ -34,7 +24,7 @@ pub(crate) fn shared_cache(component: &str) -> String {
 /// Waits until the process has read all earlier changes to the directory, by adding an invalid file.
 pub(crate) async fn reloaded(directory: &Directory, host: &mut Host) {
     directory.write("sinks/other/marker.toml", "=").unwrap();
-    says(host, "marker.toml").await;
+    host.until_logged("marker.toml").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -70,7 +60,7 @@ async fn a_sink_fails_changes_and_ends_without_the_others() {
     let directory = Directory::new(2).await.unwrap();
     fs::write(directory.path("sinks/acme/s1.wasm"), "no component").unwrap();
     let mut host = directory.serve(&[]).unwrap();
-    says(&mut host, "sink=acme/s1").await;
+    host.until_logged("sink=acme/s1").await;
     for good in [0, 2, 3] {
         directory.insert(good, 1).await.unwrap();
         directory.caught_up(good, &mut host).await.unwrap();
@@ -86,17 +76,18 @@ async fn a_sink_fails_changes_and_ends_without_the_others() {
 
     // A file with a mistake, and one that asks for more than the tenant has, change nothing.
     directory.write("sinks/acme/s0.toml", "half a fi").unwrap();
-    says(&mut host, "s0.toml:1: invalid TOML").await;
+    host.until_logged("s0.toml:1: invalid TOML").await;
     directory
         .describe(0, "grants = { http = ['https://evil'] }")
         .unwrap();
-    says(&mut host, "grants: only the operator can set this").await;
+    host.until_logged("grants: only the operator can set this")
+        .await;
     directory.insert(0, 2).await.unwrap();
     directory.caught_up(0, &mut host).await.unwrap();
 
     // Settings that the component refuses, and a component that cannot be opened, neither.
     directory.describe(0, "commit.interval = '1ms'").unwrap();
-    says(&mut host, "starting").await;
+    host.until_logged("starting").await;
     directory.insert(0, 3).await.unwrap();
     directory.caught_up(0, &mut host).await.unwrap();
 
@@ -106,16 +97,13 @@ async fn a_sink_fails_changes_and_ends_without_the_others() {
     let unreachable = good.replacen("http://127.0.0.1:", "http://127.0.0.2:", 1);
     assert_ne!(unreachable, good);
     directory.write("sinks/acme/s0.toml", &unreachable).unwrap();
-    says(
-        &mut host,
-        "the change failed, so the sink runs with its previous version",
-    )
-    .await;
+    host.until_logged("the change failed, so the sink runs with its previous version")
+        .await;
     directory.insert(0, 33).await.unwrap();
     directory.caught_up(0, &mut host).await.unwrap();
 
     fs::remove_file(directory.path("sinks/other/s0.toml")).unwrap();
-    says(&mut host, "removed").await;
+    host.until_logged("removed").await;
     for good in [0, 1, 3] {
         directory.insert(good, 4).await.unwrap();
         directory.caught_up(good, &mut host).await.unwrap();
@@ -146,14 +134,11 @@ async fn what_the_operator_withdraws_ends_the_sinks_that_need_it_and_no_others()
     let fewer = granted.replace("grants.http = [", "grants.http = [] #");
     directory.write(file, &fewer).unwrap();
     for sink in ["acme/s0", "acme/s1"] {
-        says(&mut host, &format!("sink={sink} code=")).await;
+        host.until_logged(&format!("sink={sink} code=")).await;
     }
     fs::remove_file(directory.path("tenants/other.toml")).unwrap();
-    says(
-        &mut host,
-        "the operator has not granted this sink to the tenant",
-    )
-    .await;
+    host.until_logged("the operator has not granted this sink to the tenant")
+        .await;
     for (sink, (_, table, kv)) in directory.sinks.iter().enumerate() {
         kv.world.unsubscribed(table).await.unwrap();
         directory.insert(sink, 2).await.unwrap();
@@ -178,7 +163,8 @@ async fn sinks_wait_for_the_connections_of_their_tenant_and_not_of_others() {
     let directory = Directory::new(3).await.unwrap();
     directory.add_tenant("acme", "sessions = 4").unwrap();
     let mut host = directory.serve(&[]).unwrap();
-    says(&mut host, "waiting for connections to Materialize").await;
+    host.until_logged("waiting for connections to Materialize")
+        .await;
     for sink in 3..6 {
         directory.insert(sink, 1).await.unwrap();
         directory.caught_up(sink, &mut host).await.unwrap();
@@ -189,7 +175,7 @@ async fn sinks_wait_for_the_connections_of_their_tenant_and_not_of_others() {
     let last = (0..3).find(|sink| !first.contains(sink)).unwrap();
     // One that is switched off makes room.
     directory.describe(first[0], "enabled = false").unwrap();
-    says(&mut host, "disabled").await;
+    host.until_logged("disabled").await;
     directory.insert(last, 1).await.unwrap();
     directory.caught_up(last, &mut host).await.unwrap();
 }
@@ -201,7 +187,8 @@ async fn a_tenant_keeps_to_its_rate_and_others_need_not() {
     let slow = "http_rate.sent_per_second = '1B'";
     directory.add_tenant("acme", slow).unwrap();
     let mut host = directory.serve(&[]).unwrap();
-    says(&mut host, "larger than `http_rate.sent_per_second` allows").await;
+    host.until_logged("larger than `http_rate.sent_per_second` allows")
+        .await;
     directory.insert(1, 1).await.unwrap();
     directory.caught_up(1, &mut host).await.unwrap();
     directory.add_tenant("acme", "").unwrap();
@@ -216,17 +203,14 @@ async fn sinks_wait_for_a_place_in_the_process() {
     let directory = Directory::new(1).await.unwrap();
     directory.write("serve.toml", "sinks = 1").unwrap();
     let mut host = directory.serve(&[]).unwrap();
-    says(&mut host, "waiting for another sink to stop").await;
+    host.until_logged("waiting for another sink to stop").await;
     for sink in 0..2 {
         directory.insert(sink, 1).await.unwrap();
     }
     let started = |sink: &usize| directory.sinks[*sink].2.stored().unwrap().is_some();
-    let first = loop {
-        if let Some(first) = (0..2).find(started) {
-            break first;
-        }
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    };
+    host.until("a commit", async |_| (0..2).any(|sink| started(&sink)))
+        .await;
+    let first = (0..2).find(started).unwrap();
     directory.caught_up(first, &mut host).await.unwrap();
     assert!(!started(&(1 - first)), "{}", host.output());
     directory.describe(first, "enabled = false").unwrap();
@@ -276,10 +260,11 @@ async fn a_sink_that_lost_its_object_is_failed_and_resnapshot_applies_a_rolled_b
             .write(file, &e2e::edited(&text, from, to))
             .unwrap();
     }
-    says(&mut host, "the sink runs with its previous version").await;
+    host.until_logged("the sink runs with its previous version")
+        .await;
     let requested = command(&directory, "resnapshot acme/s0 --yes").await;
     let (_, table, store) = &directory.sinks[0];
-    let started = Instant::now();
+    let mut wait = Wait::new("the new key and a failed sink");
     loop {
         let sinks = command(&directory, "sinks --json").await;
         let is_failed =
@@ -291,11 +276,8 @@ async fn a_sink_that_lost_its_object_is_failed_and_resnapshot_applies_a_rolled_b
         if has_new_key && sinks.lines().any(is_failed) {
             break;
         }
-        assert!(
-            started.elapsed() < PATIENCE,
-            "{requested}\n{sinks}\n{}",
-            host.output()
-        );
-        tokio::time::sleep(Duration::from_millis(500)).await;
+        wait.pending_on(&mut host, (&requested, sinks))
+            .await
+            .unwrap();
     }
 }

@@ -3,14 +3,14 @@
 use std::ffi::OsStr;
 use std::path::Path;
 
-use e2e::{Ended, SOON};
+use e2e::{Ended, PATIENCE};
 
 use super::*;
 
 async fn run(arguments: &[&dyn AsRef<OsStr>], folder: &Path) -> Ended {
     let arguments: Vec<_> = arguments.iter().map(|word| word.as_ref()).collect();
     let host = Host::start_with(&arguments, folder).unwrap();
-    host.end(SOON).await.unwrap()
+    host.end(PATIENCE).await.unwrap()
 }
 
 /// Copies a folder with everything in it.
@@ -110,7 +110,7 @@ async fn a_plan_is_applied_once_and_only_to_what_it_was_made_for() {
     assert!(!live.join("sinks/acme/s1.toml").exists());
     let again = run(&[&"apply", &plan], folder).await;
     again.assert(2, &["has changed since the plan was created"]);
-    says(&mut host, "removed").await;
+    host.until_logged("removed").await;
     for sink in [0, 2, 3] {
         directory.insert(sink, 2).await.unwrap();
         directory.caught_up(sink, &mut host).await.unwrap();

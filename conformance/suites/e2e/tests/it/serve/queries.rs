@@ -4,8 +4,6 @@ use std::fs;
 
 use e2e::{Directory, edited};
 
-use super::says;
-
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the test components"]
 async fn a_query_runs_only_while_the_operator_allows_it_and_all_that_it_reads() {
@@ -31,8 +29,10 @@ async fn a_query_runs_only_while_the_operator_allows_it_and_all_that_it_reads() 
         .add_tenant("acme", "allow_queries = true")
         .unwrap();
     let mut host = directory.serve(&[]).unwrap();
-    says(&mut host, "source.query: is not allowed for this tenant").await;
-    says(&mut host, "reads materialize.private.t, which is not among").await;
+    host.until_logged("source.query: is not allowed for this tenant")
+        .await;
+    host.until_logged("reads materialize.private.t, which is not among")
+        .await;
     directory.insert(0, 1).await.unwrap();
     directory.caught_up(0, &mut host).await.unwrap();
     for refused in [1, 2] {
@@ -43,6 +43,7 @@ async fn a_query_runs_only_while_the_operator_allows_it_and_all_that_it_reads() 
     let granted = fs::read_to_string(directory.path(file)).unwrap();
     let fewer = edited(&granted, "materialize.public.*", "materialize.none.*");
     directory.write(file, &fewer).unwrap();
-    says(&mut host, &format!("reads materialize.public.{own}, which")).await;
+    host.until_logged(&format!("reads materialize.public.{own}, which"))
+        .await;
     world.unsubscribed(&directory.sinks[0].1).await.unwrap();
 }

@@ -46,7 +46,10 @@ async fn commands_use_the_running_version_and_the_current_grants() {
             .unwrap();
     };
     edit("sinks/acme/s0.toml", "key = ['k']", "key = ['k', 'v']");
-    super::says(&mut fixture.host, "runs with its previous version").await;
+    fixture
+        .host
+        .until_logged("runs with its previous version")
+        .await;
     fixture.run(RECOVERY, "verify s0").await.prints("matches");
 
     edit(
@@ -54,11 +57,10 @@ async fn commands_use_the_running_version_and_the_current_grants() {
         "materialize.public.*",
         "materialize.other.*",
     );
-    super::says(
-        &mut fixture.host,
-        "stopped because of the operator's current grants",
-    )
-    .await;
+    fixture
+        .host
+        .until_logged("stopped because of the operator's current grants")
+        .await;
     for words in [
         "verify s0 --values",
         "verify s0 --repair -y",
@@ -104,7 +106,7 @@ async fn a_project_that_is_also_deployed_is_told_which_sink_a_command_acts_on() 
 
     let home = directory.path("../home");
     let mut local = Host::start_from(&home, &["run".as_ref()], &home, &[]).unwrap();
-    super::says(&mut local, "claimed the sink").await;
+    local.until_logged("claimed the sink").await;
     let paused = run(RECOVERY, "pause mine").await;
     paused.assert(0, &["does not use MZ_WASM_SINK_URL", "run/mine: paus"]);
     local.terminate().unwrap();

@@ -19,25 +19,23 @@ async fn a_standby_takes_over_when_it_is_told_and_when_the_other_process_is_gone
     let mut second = directory.serve(&[]).unwrap();
     for sink in all.clone() {
         let name = format!("sink={}", directory.sinks[sink].0);
-        let started = Instant::now();
-        while !first
-            .output()
-            .lines()
-            .any(|line| line.contains(TAKEN) && line.contains(&name))
-        {
-            assert!(second.runs().unwrap() && first.runs().unwrap());
-            let (first, second) = (first.output(), second.output());
-            assert!(started.elapsed() < PATIENCE, "{name}\n{first}\n\n{second}");
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
+        first
+            .until(&format!("the takeover of {name}"), async |first| {
+                assert!(second.runs().unwrap(), "{}", second.output());
+                first
+                    .output()
+                    .lines()
+                    .any(|line| line.contains(TAKEN) && line.contains(&name))
+            })
+            .await;
         directory.insert(sink, 2).await.unwrap();
         directory.caught_up(sink, &mut second).await.unwrap();
     }
-    says(&mut first, "standing by").await;
+    first.until_logged("standing by").await;
 
     // Somebody touches the file of a sink. The process that writes it has no reason to change.
     directory.describe(0, "").unwrap();
-    says(&mut second, TAKEN).await;
+    second.until_logged(TAKEN).await;
     directory.insert(0, 3).await.unwrap();
     directory.caught_up(0, &mut first).await.unwrap();
 

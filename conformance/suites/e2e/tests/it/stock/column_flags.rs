@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::scenario::{QUICK, Scenario, TABLE, logged, stop, until};
+use super::scenario::{QUICK, Scenario, TABLE, stop};
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs PostgreSQL"]
@@ -16,24 +16,18 @@ async fn an_event_sink_gets_the_backfill_of_an_added_column() {
              grants.http = ['{url}']\nsink.url = '{url}/hook'"
         );
         let mut host = s.start_builtin(&[&webhook, TABLE, QUICK, format]);
-        until(&mut host, "the snapshot", async |_| {
-            receiver.received().len() == 2
-        })
-        .await;
+        host.until("the snapshot", async |_| receiver.received().len() == 2)
+            .await;
         // This event follows the commit of the snapshot.
         s.sql("INSERT INTO $a.t VALUES (3, 'c')").await;
-        until(&mut host, "the insert", async |_| {
-            receiver.received().len() == 3
-        })
-        .await;
+        host.until("the insert", async |_| receiver.received().len() == 3)
+            .await;
 
         s.sql("ALTER TABLE $a.t ADD COLUMN x text; UPDATE $a.t SET x = 'set' WHERE id = 2")
             .await;
-        until(&mut host, "the backfill", async |_| {
-            receiver.received().len() > 3
-        })
-        .await;
-        logged(&mut host, "resynced").await;
+        host.until("the backfill", async |_| receiver.received().len() > 3)
+            .await;
+        host.until_logged("resynced").await;
         stop(host).await;
         let row = |body: &[u8]| {
             let event: Value = serde_json::from_slice(body).unwrap();

@@ -3,7 +3,7 @@
 use e2e::Host;
 
 use super::relay::Outage;
-use super::scenario::{QUICK, ROWS, Scenario, exits, logged, outlast_retention, stop, until};
+use super::scenario::{QUICK, ROWS, Scenario, exits, outlast_retention, stop};
 
 const FOLLOW: &str = "source.on_schema_change = 'follow'";
 
@@ -18,7 +18,7 @@ impl Scenario {
     /// Waits for a commit that the hold of a new worker protects.
     async fn advanced(&self, host: &mut Host) {
         let frontier = self.checkpoint("frontier").await;
-        until(host, "a commit", async |_| {
+        host.until("a commit", async |_| {
             self.checkpoint("frontier").await > frontier + 2
         })
         .await;
@@ -113,7 +113,7 @@ async fn a_query_resumes_and_stops_at_a_swap_or_an_edit_until_it_may_follow() {
     s.configure(&[&edited, QUICK, FOLLOW]);
     let mut host = s.run("q", "(8,green,1)").await;
     s.sql("DROP TABLE $a.t CASCADE").await;
-    logged(&mut host, "waiting for another object").await;
+    host.until_logged("waiting for another object").await;
     s.table("$a.t", "(9, 'new')").await;
     s.delivered(&mut host, "q", "(9,new,1)").await;
     stop(host).await;

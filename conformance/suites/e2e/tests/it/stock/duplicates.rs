@@ -1,6 +1,6 @@
 //! Duplicated keys in version 2: which row the target has, keys with nanoseconds, and reloads.
 
-use super::scenario::{QUICK, ROWS, Scenario, TABLE, logged, stop, until};
+use super::scenario::{QUICK, ROWS, Scenario, TABLE, stop};
 
 const VERSION: &str = "version = 2";
 
@@ -103,7 +103,7 @@ async fn a_reload_is_summarised_in_the_log() {
     s.configure(&[VERSION, TABLE, QUICK]);
     let mut host = s.run(COUNTS, "(old,3000)").await;
     insert(&s, 3000, "new").await;
-    logged(&mut host, "3000 keys have several rows").await;
+    host.until_logged("3000 keys have several rows").await;
     assert_eq!(letters(&s).await, 3000);
     s.sql("DELETE FROM $a.t WHERE v = 'old'").await;
     s.delivered(&mut host, COUNTS, "(new,3000)").await;
@@ -122,7 +122,8 @@ mod simulated {
         s.sql("DELETE FROM $a.t").await;
         insert(&s, 500, "a").await;
         s.configure(&[VERSION, TABLE, QUICK]);
-        let mut host = s.run(COUNTS, "(a,500)").await;
+        let mut host = s.spawn_with_short_timers();
+        s.delivered(&mut host, COUNTS, "(a,500)").await;
         insert(&s, 500, "b").await;
         s.sql("DELETE FROM $a.t WHERE v = 'a'").await;
         s.delivered(&mut host, COUNTS, "(b,500)").await;
@@ -133,13 +134,12 @@ mod simulated {
         control.set_max_result_size(Some(8 << 10));
         control.kill_connections();
         insert(&s, 500, "c").await;
-        until(&mut host, "three attempts", async |host| {
+        host.until("three attempts", async |host| {
             host.output().matches("exceed 64 MiB").count() >= 3
         })
         .await;
-        // A sink counts as stuck once it has failed for a minute.
-        until(&mut host, "a stuck sink", async |_| {
-            tokio::time::sleep(std::time::Duration::from_secs(2)).await;
+        // A sink counts as stuck once it has failed for a while.
+        host.until("a stuck sink", async |_| {
             let status = s.worker_status().await;
             status.contains(r#""stuck":{"code":"failing""#)
         })
@@ -151,7 +151,7 @@ mod simulated {
         // One key stays duplicated in the snapshot, which is now streamed.
         s.sql("DELETE FROM $a.t WHERE v = 'b' AND id > 1").await;
         s.delivered(&mut host, COUNTS, "(b,1) (c,499)").await;
-        until(&mut host, "a ready sink", async |_| {
+        host.until("a ready sink", async |_| {
             s.worker_status().await.contains(r#""is_ready":true"#)
         })
         .await;

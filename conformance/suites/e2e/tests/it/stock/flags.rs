@@ -1,8 +1,6 @@
 //! Preview features: RETAIN HISTORY, REFRESH EVERY and ADD COLUMN.
 
-use super::scenario::{
-    QUICK, ROWS, Scenario, TABLE, exits, logged, outlast_retention, stop, until,
-};
+use super::scenario::{QUICK, ROWS, Scenario, TABLE, exits, outlast_retention, stop};
 use super::values::{stalls_until_resnapshot, waits_for_the_view};
 
 const FLAGS: &[&str] = &[
@@ -63,14 +61,14 @@ async fn a_daily_view_is_ready_and_can_be_operated_between_refreshes() {
     for retention in ["", ", RETAIN HISTORY FOR '1h'"] {
         let s = refreshed(&format!("REFRESH EVERY '1 day'{retention}")).await;
         let mut host = s.run("m", ROWS).await;
-        logged(&mut host, "health are at ").await;
+        host.until_logged("health are at ").await;
         let output = host.output();
         let (_, address) = output.split_once("health are at ").unwrap();
         let address = address.split([';', '\n', '"']).next().unwrap().trim();
         // Fails only if a provider is already installed.
         let _ = rustls::crypto::ring::default_provider().install_default();
         let client = reqwest::Client::builder().no_proxy().build().unwrap();
-        until(&mut host, "readiness", async |_| {
+        host.until("readiness", async |_| {
             client
                 .get(format!("{address}/readyz"))
                 .send()

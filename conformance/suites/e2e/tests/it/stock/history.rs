@@ -1,9 +1,7 @@
 //! Running without RETAIN HISTORY.
 
 use super::relay::{Outage, Relay};
-use super::scenario::{
-    QUICK, ROWS, Scenario, TABLE, exits, logged, outlast_retention, stop, until,
-};
+use super::scenario::{QUICK, ROWS, Scenario, TABLE, exits, outlast_retention, stop};
 
 const CHANGE: &str = "DELETE FROM $a.t WHERE id = 1; INSERT INTO $a.t VALUES (3, 'c')";
 const CHANGED: &str = "(2,b) (3,c)";
@@ -80,10 +78,8 @@ async fn a_rolling_replacement_resumes_without_a_snapshot() {
     let epoch = s.checkpoint("epoch").await;
     outlast_retention().await;
     let mut new = s.spawn("run");
-    until(&mut new, "a new epoch", async |_| {
-        s.checkpoint("epoch").await > epoch
-    })
-    .await;
+    new.until("a new epoch", async |_| s.checkpoint("epoch").await > epoch)
+        .await;
     s.sql(CHANGE).await;
     s.delivered(&mut new, "t", CHANGED).await;
     exits(old, 3).await;
@@ -106,8 +102,8 @@ async fn a_longer_stop_takes_a_new_snapshot_and_says_how_to_avoid_it() {
     s.history_lost().await;
     let mut host = s.run("t", CHANGED).await;
     assert!(s.checkpoint("generation").await > generation);
-    logged(&mut host, "taking a new snapshot").await;
-    logged(&mut host, "RETAIN HISTORY").await;
+    host.until_logged("taking a new snapshot").await;
+    host.until_logged("RETAIN HISTORY").await;
     s.command("verify", 0).await;
 }
 
@@ -126,7 +122,7 @@ async fn a_hold_that_is_lost_or_past_its_limit_costs_only_a_snapshot() {
         s.history_lost().await;
         s.source.restore();
         s.delivered(&mut host, "t", CHANGED).await;
-        logged(&mut host, "taking a new snapshot").await;
+        host.until_logged("taking a new snapshot").await;
     }
 }
 

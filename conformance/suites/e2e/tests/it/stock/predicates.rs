@@ -1,6 +1,6 @@
 //! Resyncs from bucket digests, and slices by range. A small budget makes a megabyte a large view.
 
-use super::scenario::{QUICK, Scenario, TABLE, logged, stop};
+use super::scenario::{QUICK, Scenario, TABLE, stop};
 
 const BUDGET: &str = "materialize.memory_budget = '1MiB'";
 const COUNT: &str = "(SELECT count(*) FROM r)";
@@ -28,8 +28,8 @@ async fn a_restart_reads_only_the_buckets_that_differ() {
     let mut host = s
         .run("(SELECT * FROM t WHERE id < 10)", "(1,) (3,\"\")")
         .await;
-    logged(&mut host, ".t buckets=3 ").await;
-    logged(&mut host, ".u buckets=0 ").await;
+    host.until_logged(".t buckets=3 ").await;
+    host.until_logged(".u buckets=0 ").await;
     s.command("verify", 0).await;
 }
 

@@ -1,10 +1,10 @@
 //! The servers, schemas and configuration of one test.
 
 use std::path::Path;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::Context;
-use e2e::{Ended, Host, PATIENCE, guest};
+use e2e::{Ended, Host, PATIENCE, Wait, guest};
 use materialize_sim::{Control, Options, Server};
 use mz_sink_connect::{ConnectOptions, Names};
 use mz_sink_source::Session;
@@ -168,6 +168,13 @@ impl Scenario {
         spawn(command, "postgres", &self.folder.path().join("sink.toml"))
     }
 
+    /// Starts `run` with timers that are twenty times shorter.
+    pub fn spawn_with_short_timers(&self) -> Host {
+        let folder = self.folder.path();
+        let arguments = ["run", "postgres", "--config", "sink.toml"].map(AsRef::as_ref);
+        Host::start_from(folder, &arguments, folder, &[(e2e::SPEEDUP, "20")]).unwrap()
+    }
+
     /// Starts `run` with only Materialize and these settings, which must name a built-in component.
     pub fn start_builtin(&self, settings: &[&str]) -> Host {
         let folder = self.folder.path();
@@ -236,7 +243,7 @@ impl Scenario {
 
     /// Waits until a table in PostgreSQL has exactly these rows.
     pub async fn delivered(&self, host: &mut Host, table: &str, rows: &str) {
-        until(host, &format!("{rows} in {table}"), async |_| {
+        host.until(&format!("{rows} in {table}"), async |_| {
             self.rows(table).await == rows
         })
         .await;
@@ -259,7 +266,7 @@ impl Scenario {
 
     /// Waits until the sink can no longer resume `$a.t` from its checkpoint.
     pub async fn history_lost(&self) {
-        let started = Instant::now();
+        let mut wait = Wait::new("the history to be compacted");
         loop {
             let sql = format!(
                 "SELECT * FROM $a.t AS OF {}",
@@ -269,8 +276,7 @@ impl Scenario {
                 assert!(format!("{error:#}").contains("valid"), "{error:#}");
                 return;
             }
-            assert!(started.elapsed() < PATIENCE, "the history is still held");
-            tokio::time::sleep(Duration::from_millis(100)).await;
+            wait.pending(()).await.unwrap();
         }
     }
 }
@@ -323,27 +329,9 @@ pub fn spawn(command: &str, component: &str, config: &Path) -> Host {
     Host::start_with(&arguments, config.parent().unwrap()).unwrap()
 }
 
-/// Waits for a condition, during which the program must keep running.
-pub async fn until(host: &mut Host, what: &str, holds: impl AsyncFn(&Host) -> bool) {
-    let started = Instant::now();
-    while !holds(host).await {
-        assert!(
-            host.runs().unwrap() && started.elapsed() < PATIENCE,
-            "expected {what}:\n{}",
-            host.output()
-        );
-        tokio::time::sleep(Duration::from_millis(25)).await;
-    }
-}
-
-/// Waits until the program has logged `text`.
-pub async fn logged(host: &mut Host, text: &str) {
-    until(host, text, async |host| host.output().contains(text)).await;
-}
-
 /// Waits for this exit code, and returns the output.
 pub async fn exits(host: Host, expected: i32) -> String {
-    let Ended { code, output } = host.end(PATIENCE).await.unwrap();
+    let Ended { code, output, .. } = host.end(PATIENCE).await.unwrap();
     assert_eq!(code, Some(expected), "{output}");
     output
 }

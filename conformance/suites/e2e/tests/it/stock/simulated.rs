@@ -7,9 +7,7 @@ use std::time::Duration;
 use e2e::{Directory, Kv, PATIENCE, Table, World, edited, guest};
 use materialize_sim::{Control, Failure, Logins};
 
-use super::scenario::{
-    QUICK, ROWS, Scenario, TABLE, exits, logged, outlast_retention, spawn, stock, until,
-};
+use super::scenario::{QUICK, ROWS, Scenario, TABLE, exits, spawn, stock};
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs PostgreSQL"]
@@ -28,10 +26,8 @@ async fn refused_logins_are_retried_once_a_connection_has_worked() {
         control.set_logins(Logins::Refused(failure));
         let before = control.logins();
         control.kill_subscriptions();
-        until(&mut host, "retries", async |_| {
-            control.logins() >= before + 2
-        })
-        .await;
+        host.until("retries", async |_| control.logins() >= before + 2)
+            .await;
         control.start();
         s.sql(&format!("UPDATE $a.t SET v = '{v}'")).await;
         s.delivered(&mut host, "t", &format!("(1,{v}) (2,{v})"))
@@ -64,7 +60,7 @@ async fn a_cluster_without_a_replica_is_retried() {
     let mut host = s.run("t", ROWS).await;
     control.pause_cluster("quickstart", true);
     control.kill_connections();
-    logged(&mut host, "no replica").await;
+    host.until_logged("no replica").await;
     control.pause_cluster("quickstart", false);
     s.sql("DELETE FROM $a.t WHERE id = 1").await;
     s.delivered(&mut host, "t", "(2,b)").await;
@@ -173,14 +169,18 @@ async fn more_columns_than_a_checkpoint_can_name_are_refused_before_reading() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs PostgreSQL"]
 async fn idle_sinks_of_a_tenant_share_their_catalog_queries() {
-    let world = World::simulated(materialize_sim::Options::default())
-        .await
-        .unwrap();
+    // Thirty subscriptions make the usual fast clock expensive.
+    let options = materialize_sim::Options {
+        tick: Duration::from_millis(500),
+        ..Default::default()
+    };
+    let world = World::ticking(options).await.unwrap();
     let control = world.control().unwrap();
     let kv = Kv::with(world, "kv-rust").await.unwrap();
     let directory = Directory::with(kv, 15, 30).await.unwrap();
+    directory.seed_cache(directory.kv.component()).unwrap();
     directory.commit_rarely().unwrap();
-    let mut host = directory.serve(&[]).unwrap();
+    let mut host = directory.serve_in(&[], &[(e2e::SPEEDUP, "4")]).unwrap();
     for (_, _, kv) in &directory.sinks {
         kv.committed(0, &mut host).await.unwrap();
     }
@@ -195,10 +195,8 @@ async fn idle_sinks_of_a_tenant_share_their_catalog_queries() {
         )
     };
     let before = load(&control);
-    until(&mut host, "a periodic lookup", async |_| {
-        load(&control).0 > before.0
-    })
-    .await;
+    host.until("a periodic lookup", async |_| load(&control).0 > before.0)
+        .await;
     tokio::time::sleep(Duration::from_secs(10)).await;
     let after = load(&control);
     assert!(
@@ -237,13 +235,13 @@ async fn a_convergent_sink_resyncs_after_a_longer_stop() {
         .sql(&["UPDATE t SET k = 3 WHERE k = 1"])
         .await
         .unwrap();
-    outlast_retention().await;
+    world.lose_history("t").await.unwrap();
     let mut host = spawn("run", "turbopuffer", &config);
     world
         .committed(world.now(&table).await.unwrap(), &mut host)
         .await
         .unwrap();
-    logged(&mut host, "resynced").await;
+    host.until_logged("resynced").await;
     exits(spawn("verify", "turbopuffer", &config), 0).await;
 }
 
@@ -268,10 +266,8 @@ async fn an_event_sink_that_would_stall_is_refused_unless_the_user_opts_in() {
         "[source]",
         "[source]\nallow_short_retention = true",
     ));
-    until(&mut host, "events", async |_| {
-        !receiver.received().is_empty()
-    })
-    .await;
+    host.until("events", async |_| !receiver.received().is_empty())
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

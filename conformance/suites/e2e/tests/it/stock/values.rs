@@ -1,6 +1,6 @@
 //! Leap seconds, session defaults, and views that compute errors.
 
-use super::scenario::{QUICK, Scenario, exits, logged};
+use super::scenario::{QUICK, Scenario, exits};
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs PostgreSQL"]
@@ -42,7 +42,7 @@ pub async fn waits_for_the_view(s: &Scenario, options: &str) {
     s.configure(&[VIEW, QUICK, "source.on_view_error = 'wait'"]);
     let mut host = s.run("m", "(1,10) (2,5)").await;
     s.sql(BREAK).await;
-    logged(&mut host, "division by zero").await;
+    host.until_logged("division by zero").await;
     assert_eq!(s.rows("m").await, "(1,10) (2,5)");
     s.sql(FIX).await;
     s.delivered(&mut host, "m", "(2,5)").await;
@@ -51,7 +51,7 @@ pub async fn waits_for_the_view(s: &Scenario, options: &str) {
     host.kill_9().unwrap();
     s.sql(BREAK).await;
     let mut host = s.spawn("run");
-    logged(&mut host, "division by zero").await;
+    host.until_logged("division by zero").await;
     s.sql("UPDATE $a.t SET id = 5 WHERE id = 0").await;
     s.delivered(&mut host, "m", "(2,5) (5,2)").await;
     s.command("verify", 0).await;

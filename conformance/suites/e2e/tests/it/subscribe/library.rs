@@ -10,7 +10,7 @@ use mz_sink_subscribe::{Batch, Subscribe, Subscription};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
-use super::{in_time, root, until};
+use super::{in_time, root};
 
 pub(super) const HOUR: Option<u64> = Some(3_600_000);
 
@@ -116,7 +116,10 @@ async fn without_retention_a_reconnect_resumes_and_a_restart_takes_a_snapshot() 
     assert_eq!(parts.iter().flat_map(Batch::replace).count(), 0);
     assert_eq!(parts.iter().flat_map(Batch::changes).count(), 1);
     drop(batches);
-    until(|| control.read_frontier("t").unwrap() > time).await;
+    e2e::until("compaction", async || {
+        control.read_frontier("t").unwrap() > time
+    })
+    .await;
     let again = next(&mut request.resume(first.token()).start(world.url()).unwrap()).await;
     assert_eq!((again.replace().count(), again.changes().count()), (1, 2));
 }

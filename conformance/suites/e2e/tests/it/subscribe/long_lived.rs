@@ -8,8 +8,8 @@ use materialize_sim::{Control, Failure, Logins};
 use mz_sink_protocol::retry::RetryPolicy;
 use mz_sink_subscribe::{Batch, Subscribe};
 
+use super::in_time;
 use super::library::{HOUR, create, insert, next, read_past};
-use super::{in_time, until};
 
 fn impatient(view: &str) -> Subscribe {
     let policy = RetryPolicy {
@@ -32,7 +32,7 @@ fn stop(control: &Control) {
 /// Restarts the stopped server after many times more attempts than the policy allows.
 async fn outlast_retries(control: &Control) {
     let before = control.logins();
-    until(|| control.logins() > before + 30).await;
+    e2e::until("30 logins", async || control.logins() > before + 30).await;
     control.start();
 }
 

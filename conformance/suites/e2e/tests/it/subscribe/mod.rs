@@ -11,7 +11,6 @@ mod spellings;
 mod values;
 
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use consumer::Language;
 use e2e::PATIENCE;
@@ -22,15 +21,6 @@ fn root() -> PathBuf {
 
 async fn in_time<T>(future: impl Future<Output = T>) -> T {
     tokio::time::timeout(PATIENCE, future).await.unwrap()
-}
-
-async fn until(condition: impl Fn() -> bool) {
-    in_time(async {
-        while !condition() {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-    })
-    .await;
 }
 
 async fn conforms(language: Language) {

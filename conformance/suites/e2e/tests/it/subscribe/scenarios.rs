@@ -8,7 +8,7 @@ use materialize_sim::{Column, Control, Failure};
 use serde_json::Value;
 
 use super::consumer::{Consumer, Language};
-use super::{in_time, until};
+use super::in_time;
 use Step::*;
 
 const A: &str = "blue.a";
@@ -136,7 +136,10 @@ impl Play {
             }
             Kill => {
                 self.consumer = None;
-                until(|| control.connections() == 0).await;
+                e2e::until("the end of all sessions", async || {
+                    control.connections() == 0
+                })
+                .await;
             }
             CatchUp(views) => self.catch_up(views).await,
             ReadPart => {
@@ -155,7 +158,10 @@ impl Play {
             },
             Write(table, count) => self.write(table, count),
             Expire(table) => {
-                until(|| control.frontier(table).unwrap() > Some(self.last_write + 1)).await;
+                e2e::until("the last write to be complete", async || {
+                    control.frontier(table).unwrap() > Some(self.last_write + 1)
+                })
+                .await;
                 control.compact(table, u64::MAX).unwrap();
             }
             Swap(ty) => {

@@ -41,24 +41,25 @@ async fn delivery_continues_while_a_repair_waits_for_the_embeddings_service() {
     let world = &fixture.world;
     fixture.namespace = world.target.committed().await.unwrap().unwrap().namespace;
     let mut host = start(world, &format!("run {REPAIRS}"));
-    logged(&mut host, MATCHES).await;
+    host.until_logged(MATCHES).await;
 
     IS_THROTTLING.store(true, Relaxed);
     fixture
         .write(json!({ "patch_rows": [{ "id": "2", "k": 7 }] }))
         .await;
-    logged(&mut host, "verification: repaired 1 row").await;
+    host.until_logged("verification: repaired 1 row").await;
     assert_eq!(THROTTLED.load(Relaxed), 0);
 
     fixture.tamper().await;
-    until(&mut host, async |_| THROTTLED.load(Relaxed) > 0).await;
+    host.until("a throttled request", async |_| THROTTLED.load(Relaxed) > 0)
+        .await;
     world.sql(&["DELETE FROM t WHERE k = 3"]).await.unwrap();
-    until(&mut host, async |_| {
+    host.until("the delivered change", async |_| {
         fixture.values().await == ["tampered", "two"]
     })
     .await;
     IS_THROTTLING.store(false, Relaxed);
-    until(&mut host, async |host| {
+    host.until("a second repair", async |host| {
         host.output().matches("verification: repaired").count() == 2
     })
     .await;

@@ -20,16 +20,17 @@ async fn a_repair_reads_only_its_keys_and_nobody_looks_the_view_up_again() {
     ] {
         let world = &fixture.world;
         let mut host = start(world, &format!("run {REPAIRS}"));
-        logged(&mut host, MATCHES).await;
+        host.until_logged(MATCHES).await;
         let lookups = sent(world, "mz_storage_shards");
         fixture.tamper().await;
-        logged(&mut host, "verification: repaired 1 row").await;
+        host.until_logged("verification: repaired 1 row").await;
         world
             .sql(&["INSERT INTO t VALUES (4, 'four')"])
             .await
             .unwrap();
         let all = ["one", "two", "three", "four"];
-        until(&mut host, async |_| fixture.values().await == all).await;
+        host.until("the repaired rows", async |_| fixture.values().await == all)
+            .await;
 
         assert!(
             lookups > 0 && sent(world, "mz_storage_shards") == lookups,
@@ -44,13 +45,13 @@ async fn a_repair_reads_only_its_keys_and_nobody_looks_the_view_up_again() {
 async fn known_objects_are_not_read_in_another_environment() {
     let fixture = Fixture::with_history().await;
     let mut host = start(&fixture.world, &format!("run {REPAIRS}"));
-    logged(&mut host, MATCHES).await;
+    host.until_logged(MATCHES).await;
     fixture
         .world
         .control()
         .unwrap()
         .set_environment_id("another");
-    logged(&mut host, "the target could not be verified").await;
+    host.until_logged("the target could not be verified").await;
     assert!(host.output().contains("environment"), "{}", host.output());
 }
 
@@ -60,16 +61,19 @@ async fn repair_during(change: &str, delivered: &str) -> (usize, Vec<String>) {
     let fixture = Fixture::with_history().await;
     let (world, control) = (&fixture.world, fixture.world.control().unwrap());
     let mut host = start(world, &format!("run {REPAIRS}"));
-    logged(&mut host, MATCHES).await;
+    host.until_logged(MATCHES).await;
     control.hold_statements(Some(KEY_FILTER));
     fixture.tamper().await;
-    until(&mut host, async |_| sent(world, KEY_FILTER) > 0).await;
+    host.until("the read of a repair", async |_| {
+        sent(world, KEY_FILTER) > 0
+    })
+    .await;
 
     world.sql(&[change]).await.unwrap();
     let is_delivered = async |_: &Host| fixture.values().await.contains(&delivered.into());
-    until(&mut host, is_delivered).await;
+    host.until("the delivered change", is_delivered).await;
     control.hold_statements(None);
-    logged(&mut host, "verification: repaired").await;
+    host.until_logged("verification: repaired").await;
     (sent(world, KEY_FILTER), fixture.values().await)
 }
 
@@ -114,14 +118,17 @@ async fn delivery_continues_while_a_repair_reads_several_views() {
 
     control.hold_statements(Some(KEY_FILTER));
     let mut host = start(world, &format!("run postgres {REPAIRS}"));
-    until(&mut host, async |_| sent(world, KEY_FILTER) == 2).await;
+    host.until("the second read of a repair", async |_| {
+        sent(world, KEY_FILTER) == 2
+    })
+    .await;
     world.sql(&[&insert(3)]).await.unwrap();
     let select = format!("SELECT FROM {} WHERE k = 3", second.name);
     let is_delivered = async |_: &Host| editor.query_opt(&select, &[]).await.unwrap().is_some();
-    until(&mut host, is_delivered).await;
+    host.until("the delivered change", is_delivered).await;
 
     control.hold_statements(None);
-    logged(&mut host, "verification: repaired 2 rows").await;
+    host.until_logged("verification: repaired 2 rows").await;
     postgres.caught_up(&tables, &mut host).await.unwrap();
     assert_eq!(sent(world, KEY_FILTER), 2);
 }

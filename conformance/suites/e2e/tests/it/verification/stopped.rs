@@ -8,9 +8,9 @@ async fn a_stopped_sink_catches_up_for_a_repair_unless_it_is_paused() {
     let fixture = Fixture::without_history().await;
     let world = &fixture.world;
     let mut paused = start(world, "run --set source.hold_limit=1s");
-    logged(&mut paused, "claimed the sink").await;
+    paused.until_logged("claimed the sink").await;
     ended(world, "pause e2e").await.assert_clean();
-    logged(&mut paused, "paused; run").await;
+    paused.until_logged("paused; run").await;
     fixture.tamper().await;
     world
         .sql(&["INSERT INTO t VALUES (4, 'four')"])

@@ -1,9 +1,9 @@
 //! Asks each interface about a sink at one moment, and checks which alerts its metrics fire.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use e2e::{Ended, PATIENCE};
+use e2e::{Ended, Wait};
 use serde_json::{Value, json};
 
 use super::Fault;
@@ -41,22 +41,17 @@ impl std::fmt::Debug for Samples {
 
 /// The first word of the line of `status` that precedes the route.
 fn state_in(status: &Ended) -> &str {
-    let lines: Vec<_> = status.output.lines().collect();
+    let lines: Vec<_> = status.stdout.lines().collect();
     let first = lines.windows(2).find(|pair| pair[1].starts_with("from "));
     first.map_or("", |pair| pair[0].split([' ', ':']).next().unwrap())
 }
 
 impl Look {
     pub(super) fn agrees(&self, Expected(states, _): Expected) -> bool {
-        let json = self
-            .strict
-            .output
-            .lines()
-            .find(|line| line.starts_with('{'));
-        let json: Value = serde_json::from_str(json.unwrap_or("null")).unwrap();
+        let json: Value = serde_json::from_str(&self.strict.stdout).unwrap_or_default();
         let rows = self
             .sinks
-            .output
+            .stdout
             .lines()
             .filter(|line| line.starts_with("run/s ") || line.starts_with("acme/s "));
         let rows: Vec<_> = rows
@@ -163,20 +158,14 @@ impl Site {
     }
 
     pub(super) async fn await_agreement(&self, expected: Expected) -> Look {
-        let started = Instant::now();
+        let mut wait = Wait::new(format!("agreement on {:?}", expected.0));
         loop {
             let look = self.look().await;
             let is_complete = expected.0 != GREEN.0 || look.responding == self.hosts.len();
             if look.agrees(expected) && is_complete {
                 return look;
             }
-            assert!(
-                started.elapsed() < 2 * PATIENCE,
-                "not {:?}: {}",
-                expected.0,
-                self.report(&look)
-            );
-            tokio::time::sleep(Duration::from_secs(1).max(started.elapsed() / 10)).await;
+            wait.pending(self.report(&look)).await.unwrap();
         }
     }
 

@@ -168,18 +168,12 @@ impl Site {
                 Mode::Serve | Mode::Pair => "serve --config-dir .",
             });
             let address = address(&host).await;
-            if self.mode == Mode::Pair {
-                let has_started =
-                    |log: String| log.contains("caught up") || log.contains("needs an operator");
-                let started = std::time::Instant::now();
-                while !has_started(host.output()) && self.fault != Fault::WrongClock {
-                    assert!(
-                        host.runs().unwrap() && started.elapsed() < PATIENCE,
-                        "{}",
-                        host.output()
-                    );
-                    tokio::time::sleep(std::time::Duration::from_millis(50)).await;
-                }
+            if self.mode == Mode::Pair && self.fault != Fault::WrongClock {
+                host.until("the sink to catch up or fail", async |host| {
+                    let log = host.output();
+                    log.contains("caught up") || log.contains("needs an operator")
+                })
+                .await;
             }
             self.hosts[index] = Some((host, address));
         }

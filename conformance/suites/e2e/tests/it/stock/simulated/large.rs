@@ -4,9 +4,7 @@ use e2e::Host;
 use materialize_sim::{BenchOptions, Control};
 
 use crate::stock::relay::Outage;
-use crate::stock::scenario::{
-    QUICK, ROWS, Scenario, TABLE, exits, logged, outlast_retention, stop, until,
-};
+use crate::stock::scenario::{QUICK, ROWS, Scenario, TABLE, exits, outlast_retention, stop};
 
 /// Too small for a whole snapshot, so that rows reach the sink before the last slice is read.
 const BUFFER: &str = "buffer.memory = '256KiB'";
@@ -42,10 +40,8 @@ async fn stalled_in(slice: u32, settings: &str) -> (Scenario, Control, Host) {
     control.stall_slice(&s.expand("$a.t"), Some(slice)).unwrap();
     let mut host = s.spawn("run");
     let filter = format!("% 4::uint4 = {slice}::");
-    until(&mut host, "the slice", async |_| {
-        sent(&control, &filter) > 0
-    })
-    .await;
+    host.until("the slice", async |_| sent(&control, &filter) > 0)
+        .await;
     (s, control, host)
 }
 
@@ -55,7 +51,7 @@ async fn assert_nothing_visible(s: &Scenario) {
 
 /// Waits until the sink has pulled some of the snapshot, so that the time left is known.
 async fn writing(host: &mut Host) {
-    logged(host, "% of 100 rows, about ").await;
+    host.until_logged("% of 100 rows, about ").await;
 }
 
 const TOKEN: &str = "a-token-for-this-test";
@@ -91,7 +87,7 @@ async fn a_changing_view_of_ten_times_the_limit_needs_less_disk_than_its_size() 
     ]);
     let mut host = s.run(COUNT, "(10000)").await;
     let present = control.frontier("t").unwrap().unwrap();
-    until(&mut host, "the changes", async |_| {
+    host.until("the changes", async |_| {
         s.checkpoint("frontier").await > present
     })
     .await;
@@ -158,7 +154,7 @@ async fn a_small_view_is_one_subscription_and_its_backlog_comes_in_pieces() {
     let mut host = s.run("t", ROWS).await;
     assert_eq!(sent(&control, "FOR SUBSCRIBE"), 1);
     let snapshot = s.checkpoint("frontier").await;
-    until(&mut host, "a protected commit", async |_| {
+    host.until("a protected commit", async |_| {
         control.holds() > 0 && s.checkpoint("frontier").await > snapshot
     })
     .await;
@@ -189,7 +185,7 @@ async fn a_lost_connection_repeats_only_its_slice_and_progress_is_shown() {
         let response = admin(&host, path).await;
         assert!(response.contains(expected), "{response}");
     }
-    until(&mut host, "a retry", async |_| {
+    host.until("a retry", async |_| {
         control.kill_subscriptions();
         sent(&control, "= 3::") > 1
     })
@@ -223,7 +219,7 @@ async fn a_lost_hold_starts_a_new_generation() {
     let present = control.frontier(&table).unwrap().unwrap();
     s.sql("DELETE FROM $a.t WHERE id <= 10").await;
     control.kill_holds();
-    until(&mut host, "compaction", async |_| {
+    host.until("compaction", async |_| {
         control.read_frontier(&table).unwrap() >= present
     })
     .await;
