@@ -54,3 +54,57 @@ fn the_facts_decide_the_state_its_reason_and_the_health_check() {
         assert_eq!(has_letters, facts.dead_letters > 0, "{expected}");
     }
 }
+
+/// The processes that report on a sink: a worker under `run` or `serve`, or a pair's standby.
+const WORKERS: [Process; 2] = [
+    Process::Reports(Activity::Running),
+    Process::Reports(Activity::StandingBy),
+];
+
+/// `status --check` fails unless the sink is healthy, and `MzSinkStuck` fires while it is stuck.
+#[test]
+fn each_fault_decides_the_state_the_health_check_and_the_alert_until_it_is_fixed() {
+    use State::{Degraded, Failed, Paused, Stopped, Stuck};
+    use StuckReason::{Failing, HistoryLost};
+    const FAILED: Process = Process::Reports(Activity::Failed);
+    type Fault = fn(&mut Facts);
+    #[rustfmt::skip]
+    let faults: [(&str, Fault, State); 17] = [
+        ("a dead letter", |facts| facts.dead_letters = 1, Degraded),
+        ("a dead letter of an earlier worker", |facts| (facts.dead_letters, facts.is_new_worker) = (1, true), Degraded),
+        ("a refused sink or tenant file", |facts| facts.is_change_refused = true, Degraded),
+        ("a target that differs", |facts| facts.differences = 1, Degraded),
+        ("a wrong clock", |facts| facts.clock_skew_ms = 600_000, Degraded),
+        ("a kill", |facts| facts.process = Process::Killed, Failed),
+        ("a kill of the active process", |facts| facts.process = Process::Exited, Stuck),
+        ("a frozen process", |facts| facts.process = Process::Unresponsive, Stuck),
+        ("a stop", |facts| facts.process = Process::Stopped, Stopped),
+        ("a pause", |facts| facts.process = Process::Reports(Activity::Paused), Paused),
+        ("an error that ends `run`", |facts| facts.process = Process::Failed, Failed),
+        ("an error that ends a served sink", |facts| facts.process = FAILED, Failed),
+        ("a dropped view", |facts| facts.lacks_view = true, Stuck),
+        ("lost history", |facts| (facts.process, facts.stuck) = (FAILED, Some(HistoryLost)), Failed),
+        ("lost history after a restart", |facts| facts.stuck = Some(HistoryLost), Stuck),
+        ("an outage", |facts| (facts.is_retrying, facts.stuck) = (true, Some(Failing)), Stuck),
+        ("an outage across a takeover", |facts| (facts.is_retrying, facts.is_new_worker, facts.lag) = (true, true, Some(FAILING)), Stuck),
+    ];
+    let judge = |facts: &Facts| {
+        let verdict = verdict(facts, MAX_LAG);
+        (verdict.state, verdict.is_healthy, verdict.stuck().is_some())
+    };
+    for process in WORKERS {
+        let fixed = Facts {
+            process,
+            checkpoint: CheckpointState::Advancing,
+            lag: Some(Duration::from_secs(1)),
+            ..Facts::default()
+        };
+        assert_eq!(judge(&fixed), (State::Running, true, false), "{process:?}");
+        for (name, cause, state) in faults {
+            let mut facts = fixed.clone();
+            cause(&mut facts);
+            let expected = (state, state == Degraded, matches!(state, Stuck | Failed));
+            assert_eq!(judge(&facts), expected, "{name}, {process:?}");
+        }
+    }
+}

@@ -1,5 +1,8 @@
-//! Breaks a sink in many ways, under `run`, `serve` and a failover pair. The commands, the admin
+//! Breaks a sink in many ways, under `run`, `serve` or a failover pair. The commands, the admin
 //! API and the alert rules must agree while the fault lasts, and turn green once it is fixed.
+//!
+//! The unit tests of `mz-sink-health` judge every fault in every mode. These cases show that each
+//! fault reaches that verdict, in a second mode only if the fault takes another way there.
 
 mod look;
 mod site;
@@ -11,7 +14,8 @@ use serde_json::{Value, json};
 
 use crate::turbopuffer_targets::asked;
 use look::Expected;
-use site::{Mode, Site};
+use site::Mode::{self, Pair, Run, Serve};
+use site::Site;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Fault {
@@ -38,35 +42,32 @@ enum Fault {
 
 const DAMAGED: &str = "{damaged\n";
 
-const ALL: &[Mode] = &[Mode::Run, Mode::Serve, Mode::Pair];
-const SERVED: &[Mode] = &[Mode::Serve, Mode::Pair];
-
 /// The faults from this index on take up to a minute to show, so only a full run has them.
 const FIRST_SLOW: usize = 14;
 
-/// Each fault, where it applies, the states that it may cause, and its alert. A process that does
+/// Each fault, where it runs, the states that it may cause, and its alert. A process that does
 /// not respond causes `MzSinkDown` instead.
 #[rustfmt::skip]
 const FAULTS: [(Fault, &[Mode], Expected); 19] = [
-    (Fault::DiscardedDeadLetter, ALL, Expected(&["degraded"], "MzSinkDeadLetters")),
-    (Fault::DeliveredDeadLetter, ALL, Expected(&["degraded"], "MzSinkDeadLetters")),
-    (Fault::DeadLetterAndRestart, ALL, Expected(&["degraded"], "MzSinkDeadLetters")),
-    (Fault::Killed, ALL, Expected(&["failed"], "MzSinkDown")),
-    (Fault::Stopped, ALL, Expected(&["stopped"], "MzSinkDown")),
-    (Fault::Paused, ALL, Expected(&["paused"], "MzSinkPausedLong")),
-    (Fault::RefusedSinkFile, SERVED, Expected(&["degraded"], "MzSinkChangeRefused")),
-    (Fault::RefusedTenantFile, SERVED, Expected(&["degraded"], "MzSinkChangeRefused")),
-    (Fault::TargetRefuses, ALL, Expected(&["stuck", "failed"], "MzSinkStuck")),
-    (Fault::ViewDropped, ALL, Expected(&["stuck"], "MzSinkStuck")),
-    (Fault::HistoryLost, ALL, Expected(&["failed", "stuck"], "MzSinkStuck")),
-    (Fault::TargetDiffers, ALL, Expected(&["degraded"], "MzSinkTargetDiffers")),
-    (Fault::ActiveKilled, &[Mode::Pair], Expected(&["stuck"], "MzSinkStuck")),
-    (Fault::DamagedDeadLetter, ALL, Expected(&["degraded"], "MzSinkDeadLetters")),
-    (Fault::Frozen, ALL, Expected(&["stuck"], "MzSinkDown")),
-    (Fault::ActiveFrozen, &[Mode::Pair], Expected(&["stuck"], "MzSinkStuck")),
-    (Fault::WrongClock, ALL, Expected(&["degraded"], "MzSinkClockSkew")),
-    (Fault::TargetUnavailable, ALL, Expected(&["stuck"], "MzSinkStuck")),
-    (Fault::MaterializeDown, ALL, Expected(&["stuck"], "MzSinkStuck")),
+    (Fault::DiscardedDeadLetter, &[Serve], Expected(&["degraded"], "MzSinkDeadLetters")),
+    (Fault::DeliveredDeadLetter, &[Pair], Expected(&["degraded"], "MzSinkDeadLetters")),
+    (Fault::DeadLetterAndRestart, &[Run], Expected(&["degraded"], "MzSinkDeadLetters")),
+    (Fault::Killed, &[Run, Pair], Expected(&["failed"], "MzSinkDown")),
+    (Fault::Stopped, &[Run, Serve], Expected(&["stopped"], "MzSinkDown")),
+    (Fault::Paused, &[Run, Pair], Expected(&["paused"], "MzSinkPausedLong")),
+    (Fault::RefusedSinkFile, &[Serve], Expected(&["degraded"], "MzSinkChangeRefused")),
+    (Fault::RefusedTenantFile, &[Pair], Expected(&["degraded"], "MzSinkChangeRefused")),
+    (Fault::TargetRefuses, &[Run, Serve], Expected(&["stuck", "failed"], "MzSinkStuck")),
+    (Fault::ViewDropped, &[Serve], Expected(&["stuck"], "MzSinkStuck")),
+    (Fault::HistoryLost, &[Run, Pair], Expected(&["failed", "stuck"], "MzSinkStuck")),
+    (Fault::TargetDiffers, &[Pair], Expected(&["degraded"], "MzSinkTargetDiffers")),
+    (Fault::ActiveKilled, &[Pair], Expected(&["stuck"], "MzSinkStuck")),
+    (Fault::DamagedDeadLetter, &[Serve], Expected(&["degraded"], "MzSinkDeadLetters")),
+    (Fault::Frozen, &[Run], Expected(&["stuck"], "MzSinkDown")),
+    (Fault::ActiveFrozen, &[Pair], Expected(&["stuck"], "MzSinkStuck")),
+    (Fault::WrongClock, &[Serve], Expected(&["degraded"], "MzSinkClockSkew")),
+    (Fault::TargetUnavailable, &[Pair], Expected(&["stuck"], "MzSinkStuck")),
+    (Fault::MaterializeDown, &[Run], Expected(&["stuck"], "MzSinkStuck")),
 ];
 
 #[tokio::test(flavor = "multi_thread")]
@@ -80,7 +81,7 @@ async fn every_interface_agrees_while_a_fault_lasts_and_turns_green_after_it() {
     let cases = FAULTS[..count].iter().flat_map(|(fault, modes, expected)| {
         modes.iter().map(move |mode| (*fault, *mode, *expected))
     });
-    futures::stream::iter(e2e::every(17, cases))
+    futures::stream::iter(e2e::every(6, cases))
         .for_each_concurrent(4, |(fault, mode, expected)| play(fault, mode, expected))
         .await;
 }
@@ -200,14 +201,10 @@ impl Site {
             Fault::Frozen | Fault::ActiveFrozen => self.freeze(self.all(), false),
             Fault::Paused => self.succeeds("resume NAME").await,
             Fault::RefusedSinkFile | Fault::RefusedTenantFile => self.write_files(),
-            Fault::TargetRefuses if self.mode != Mode::Run => self.succeeds("restart NAME").await,
+            Fault::TargetRefuses if self.mode != Run => self.succeeds("restart NAME").await,
             Fault::ViewDropped => self.sql(site::CREATE_VIEW).await,
             Fault::HistoryLost => {
-                let sink = if self.mode == Mode::Run {
-                    "SINK"
-                } else {
-                    "NAME"
-                };
+                let sink = if self.mode == Run { "SINK" } else { "NAME" };
                 self.succeeds(&format!("resnapshot {sink} --yes")).await;
             }
             Fault::TargetDiffers => self.overwrite("one").await,
