@@ -21,7 +21,7 @@ namespace = "kit"
 control_namespace = "checkpoints"
 "#;
 
-/// The share of the kit that a default run includes.
+/// The scenarios of which a default run includes half. A full run includes the whole kit.
 const SCENARIOS: [&str; 6] = [
     "changes",
     "all-types",
@@ -34,11 +34,7 @@ const SCENARIOS: [&str; 6] = [
 async fn is_right(component: &str, config: &str, arguments: &[&str]) {
     let mut arguments = arguments.to_vec();
     if !e2e::is_full() && !arguments.contains(&"--only") {
-        arguments.extend(
-            SCENARIOS
-                .into_iter()
-                .flat_map(|scenario| ["--only", scenario]),
-        );
+        arguments.extend(e2e::every(2, SCENARIOS).flat_map(|scenario| ["--only", scenario]));
     }
     let ended = Kit::new(component, config).run(&arguments).await;
     assert_eq!(ended.code, Some(0), "{component}: {}", ended.output);
