@@ -170,16 +170,27 @@ impl ResolvedObject {
         self.keys.iter().any(Vec::is_empty)
     }
 
-    /// Returns the best of the keys that Materialize has proved unique, or `None` if there is none.
-    /// Prefers keys without nullable columns, and then shorter keys. An object with at most one row
-    /// gets the constant key `mz_singleton`, which [`Self::view`] adds as a column.
-    pub fn proved_key(&self) -> Option<Vec<String>> {
+    /// Returns the key of a sink that is given none: the constant key, which [`Self::view`] adds as a
+    /// column, for an object with at most one row, and otherwise [`Self::proved_key`]. Internal.
+    #[doc(hidden)]
+    pub fn inferred_key(&self) -> Option<Vec<String>> {
         if self.has_at_most_one_row() {
             return Some(vec![SINGLETON_KEY.into()]);
         }
+        self.proved_key()
+    }
+
+    /// Returns the best of the keys that Materialize has proved unique, or `None` if there is none.
+    /// Prefers keys without nullable columns, and then shorter keys.
+    pub fn proved_key(&self) -> Option<Vec<String>> {
         let column = |at: &usize| &self.object.columns[*at].0;
+        let mut keys = self.keys.clone();
+        if self.has_at_most_one_row() {
+            // Every column is a key of a single row.
+            keys = (0..self.object.columns.len()).map(|at| vec![at]).collect();
+        }
         let rank = |key: &Vec<usize>| (key.iter().any(|at| column(at).nullable), key.len());
-        let best = self.keys.iter().min_by_key(|key| (rank(key), *key))?;
+        let best = keys.iter().min_by_key(|key| (rank(key), *key))?;
         Some(best.iter().map(|at| column(at).name.clone()).collect())
     }
 
@@ -197,7 +208,7 @@ impl ResolvedObject {
     ) -> Result<View, CatalogError> {
         let name = name.unwrap_or(&self.object.full_name[2]);
         let infers = key.is_empty() && envelope == Envelope::Upsert;
-        let inferred = self.proved_key().filter(|_| infers);
+        let inferred = self.inferred_key().filter(|_| infers);
         let key = inferred.as_deref().unwrap_or(key);
         let object = self.object.with_key_column(key);
         let view = object.view(name, key, envelope)?;

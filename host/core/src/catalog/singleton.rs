@@ -93,10 +93,7 @@ impl EarlierKey<'_> {
         }
         let key = match self {
             Self::Recorded(views) => views.iter().find(|view| view.name == name)?.key.clone(),
-            Self::Assumed => {
-                let columns = found.object.columns.iter().map(|(column, _)| column);
-                vec![columns.min_by_key(|column| column.nullable)?.name.clone()]
-            }
+            Self::Assumed => found.proved_key()?,
         };
         let exists = |name: &String| found.object.column_position(name).is_some();
         (!key.is_empty() && key.iter().all(exists)).then_some(key)

@@ -105,7 +105,7 @@ pub(super) async fn check(
                     report.add(Finding::bad("key", &object.name(), Level::Error, cause))?;
                     continue;
                 }
-                configured.key = found.proved_key().unwrap_or_default();
+                configured.key = found.inferred_key().unwrap_or_default();
             }
         }
         match check::view(&object, &configured, session) {

@@ -168,7 +168,7 @@ impl SourceObject {
         };
         if given.is_empty() {
             return (self.earlier_key.clone())
-                .or_else(|| self.resolved.proved_key())
+                .or_else(|| self.resolved.inferred_key())
                 .ok_or_else(|| self.no_key(false, false));
         }
         if given == [SINGLETON_KEY] {

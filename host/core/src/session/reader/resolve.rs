@@ -347,7 +347,7 @@ impl Reader {
                 None
             } else if view.key.is_empty() {
                 found
-                    .proved_key()
+                    .inferred_key()
                     .map(|key| Notice::KeyInferred { object, key })
             } else {
                 let is_valid = seen.is_ok();
