@@ -31,7 +31,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub use buckets::{BucketCodec, BucketSums, Selection, Sum, SumRequest};
 pub(crate) use buckets::{bucket_count, key_bitmap};
-pub use entry::{Presence, State, Version, last_presence, reduce};
+pub use entry::{Entries, Presence, State, Version, last_presence, reduce};
 pub use fingerprints::Fingerprints;
 pub use manifest::{KeySet, Load, Manifest, Run, Table};
 pub use page::{Corrupt, PageReader, PageWriter, RunBuilder};

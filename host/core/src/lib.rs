@@ -57,6 +57,7 @@
 //! - [`netting`]: reduces a batch to the last change per key
 //! - `pairing`: pairs a retraction and an addition into an update
 //! - `duplicates`: reports keys that several rows share
+//! - `delivery`: which rows of a batch a sink gets, and in which order
 //!
 //! ## Large views
 //!
@@ -99,6 +100,8 @@ pub mod dead_letter;
 #[doc(hidden)]
 pub mod declared;
 pub mod decode;
+#[doc(hidden)]
+pub mod delivery;
 #[doc(hidden)]
 pub mod duplicates;
 pub mod evolution;

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use mz_sink_config::{ComponentPlace, Config, Emulator};
 use mz_sink_kit::{DeclaredTable, Facts, Features, Target};
+use mz_sink_protocol::delivery::DeliveryMode;
 use mz_sink_protocol::evolution::SchemaPolicy;
 use mz_sink_protocol::types::View;
 use mz_sink_runtime::deployment::load_component;
@@ -36,7 +37,7 @@ pub struct SinkUnderTest {
     component: SinkComponent,
     name: String,
     facts: Facts,
-    is_leased: bool,
+    mode: DeliveryMode,
     features: Features,
     can_retire: bool,
     schema_policy: SchemaPolicy,
@@ -76,17 +77,18 @@ impl SinkUnderTest {
             let message = "needs a leased sink with `target.other_rows = \"keep\"`";
             return Err(config.wrong("test.seed", message).into());
         }
+        let mode = checkpoints::declared_mode(&inspection);
         let schema = serde_json::from_str::<serde_json::Value>(&inspection.config_schema);
         Ok(Self {
             features: Features {
-                never_deletes: checkpoints::never_deletes(&inspection),
+                never_deletes: mode.shares_target(),
                 removes_target: schema.is_ok_and(|schema| schema["mz:removes-target"] == true),
                 seeds,
                 pairs_rows: pairs_rows(&config, &inspection),
             },
             tables: declared::tables(&config, &inspection)?,
             name: format!("{} {}", inspection.name, inspection.version),
-            is_leased: checkpoints::is_leased(&inspection),
+            mode,
             can_retire: component.has_retirement(),
             schema_policy,
             facts: Facts {
@@ -105,7 +107,7 @@ impl SinkUnderTest {
 
     /// The sink's name and version.
     pub fn name(&self) -> String {
-        if self.is_leased {
+        if self.mode.is_leased() {
             format!(
                 "{} (leased: not tested with requests delayed past the lease)",
                 self.name
@@ -138,7 +140,7 @@ impl Target for SinkUnderTest {
     }
 
     fn is_leased(&self) -> bool {
-        self.is_leased
+        self.mode.is_leased()
     }
 
     fn features(&self) -> Features {
@@ -167,7 +169,7 @@ impl Target for SinkUnderTest {
             connection.statement_timeout = connection.statement_timeout.min(STATEMENT);
         }
         let mut capabilities = capabilities::configure(&config).map_err(refused)?;
-        if self.is_leased {
+        if self.mode.waits_out_throttling() {
             capabilities::retry_throttled(&mut capabilities);
         }
         Ok(RunTarget {

@@ -8,11 +8,12 @@ use std::task::{Context, Poll, Waker, ready};
 use mz_sink_protocol::batch::{Access, BatchInfo, BatchRows, Failure, PullError, SinkError};
 use mz_sink_protocol::chunk::Chunk;
 use mz_sink_protocol::dead_letter::{KEY_VIOLATION, Refused};
+use mz_sink_protocol::delivery::DeliveryMode;
 use mz_sink_protocol::netting;
 use mz_sink_protocol::pairing;
 use mz_sink_protocol::release::{STREAMED, Segment};
 use mz_sink_protocol::session::{DeadLetter, Write};
-use mz_sink_protocol::types::View;
+use mz_sink_protocol::types::{Envelope, View};
 use tokio::runtime::{Handle, RuntimeFlavor};
 
 use crate::dead_letter::DeadLetters;
@@ -25,15 +26,16 @@ pub(crate) use acknowledged::Acknowledged;
 use acknowledged::BatchKey;
 use attempt::Attempt;
 pub(crate) use attempt::PulledChunks;
-pub(crate) use part::filtered;
+pub(crate) use order::Order;
+pub(crate) use part::select;
 use part::{Part, Placed, concat, load};
 use streamed::{RowRequests, Streamed};
 
 mod acknowledged;
 mod attempt;
+mod order;
 mod paired;
 mod part;
-mod shared;
 mod streamed;
 #[cfg(test)]
 mod tests;
@@ -49,10 +51,8 @@ pub(crate) struct Prepare {
     pub(crate) memory: usize,
     /// Whether the sink gets [previous rows](pairing).
     pub(crate) pairs_rows: bool,
-    /// Whether other writers have rows in the target.
-    pub(crate) shares_target: bool,
-    /// Whether the sink skips its own delivered rows in a retry.
-    pub(crate) sink_tracks_progress: bool,
+    pub(crate) mode: DeliveryMode,
+    pub(crate) envelope: Envelope,
     pub(crate) piece_size: Arc<Mutex<PieceSize>>,
     pub(crate) progress: Arc<Progress>,
 }
@@ -78,7 +78,7 @@ impl Prepare {
             is_tracked: false,
             attempt: Attempt::default(),
             parts: parts.into_iter().map(place).collect(),
-            deletes: 0,
+            is_netted: write.net,
             position: 0,
             resync_of: Vec::new(),
             resync_origin: None,
@@ -131,7 +131,7 @@ impl Prepare {
                 let is_last =
                     blocking(|| netting::last_changes(&segments, &view.key, self.memory, load))?;
                 let parts = segments.into_iter().zip(is_last);
-                let parts = parts.map(|(segment, is_last)| Part::of(segment).filtered(is_last));
+                let parts = parts.map(|(segment, is_last)| Part::of(segment).filtered(&is_last));
                 netted.extend(parts.filter(|part| part.rows() > 0));
                 continue;
             }
@@ -232,11 +232,11 @@ pub struct BatchReader {
     is_tracked: bool,
     attempt: Attempt,
     parts: Vec<Placed>,
-    /// The number of deletes at the start of a shared target's batch.
-    deletes: u64,
+    /// Whether the batch was reduced to the last change of each key.
+    pub(crate) is_netted: bool,
     /// The next row to pull.
-    position: u64,
-    resync_of: Vec<u32>,
+    pub(crate) position: u64,
+    pub(crate) resync_of: Vec<u32>,
     /// The checkpoint from which to read the origin (storage shard) of resynced rows. `None` means
     /// the checkpoint that this batch commits.
     pub(crate) resync_origin: Option<String>,
@@ -263,14 +263,9 @@ impl BatchReader {
 
     /// Removes the streamed snapshots of the views that `is_replaced` selects. The ledger supplies
     /// other rows for those views, such as the differences that a resync found.
-    pub(crate) fn replace_snapshots(
-        &mut self,
-        is_replaced: impl Fn(&u32) -> bool,
-        resync_of: Vec<u32>,
-    ) {
+    pub(crate) fn replace_snapshots(&mut self, is_replaced: impl Fn(&u32) -> bool) {
         self.parts
             .retain(|placed| !(placed.part.is_streamed() && is_replaced(&placed.part.view())));
-        self.resync_of = resync_of;
         self.reorder();
     }
 

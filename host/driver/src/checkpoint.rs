@@ -19,7 +19,7 @@ use mz_sink_protocol::types::{Frontier, View};
 use crate::checkpoint_store::CheckpointStore;
 use crate::lease::{Lease, LeaseTerms};
 use crate::piece_size::Meter;
-use crate::sink::{Page, ReadBack, Retire, Sink};
+use crate::sink::{Fence, Page, ReadBack, Retire, Sink};
 use crate::state::SinkState;
 
 /// Who stores the checkpoint of a sink. `C` is the host's checkpoint store.
@@ -155,12 +155,12 @@ impl<S: Sink, C: CheckpointStore> Sink for Checkpointed<S, C> {
         store.replace(expected.as_deref(), &next).await
     }
 
-    fn checks_checkpoint_first(&self) -> bool {
-        self.uses_store()
-    }
-
-    fn is_leased(&self) -> bool {
-        self.lease.is_some()
+    fn fence(&self) -> Fence {
+        match self.lease {
+            Some(_) => Fence::Lease,
+            None if self.uses_store() => Fence::Store,
+            None => Fence::Target,
+        }
     }
 
     async fn write_piece(

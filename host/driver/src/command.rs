@@ -16,18 +16,21 @@ use tokio::sync::{Mutex, Notify};
 use crate::command_rows::Rows;
 use crate::replay::ReplayFailure;
 use crate::sink::Sink;
-use crate::writer::{Payload, WriteError, Writer};
+use crate::writer::{WriteError, Writer};
 
 /// Why a command could not write.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 #[error("{}", self.message())]
 pub enum CommandFailure {
-    /// The sink returned an error, or the checkpoint could not be encoded. Nothing was written.
+    /// The sink returned an error, or the checkpoint could not be encoded. Nothing was committed.
     #[error(transparent)]
     Session(#[from] SessionError),
     /// A worker or another command changed the checkpoint first. Nothing was written.
     Overtaken,
+    /// Like [`Self::Overtaken`], after some of the rows were delivered. Internal.
+    #[doc(hidden)]
+    Interrupted,
     /// The write may or may not have been committed.
     Unknown(SessionError),
 }
@@ -43,6 +46,10 @@ impl CommandFailure {
                  is running",
             )
             .advise("try again"),
+            Self::Interrupted => {
+                Message::new("a worker or another command took the sink during the write")
+                    .advise("try again")
+            }
             Self::Unknown(error) => error
                 .message()
                 .after("the outcome of the write is unknown: ")
@@ -64,19 +71,19 @@ pub(crate) const MAX_ATTEMPTS: u64 = 20;
 /// reads the checkpoint back to find out whether the write was committed.
 pub(crate) async fn write(
     writer: &mut Writer<'_, impl Sink>,
-    rows: Rows,
+    rows: &Rows,
     expected: Option<&str>,
     next: &str,
 ) -> Result<(), CommandFailure> {
-    let (stored, error) = match writer
-        .write(Payload::Command(rows.into()), expected, next)
-        .await
-    {
+    let (stored, error) = match rows.write(writer, expected, next).await {
         Ok(()) => return Ok(()),
         Err(WriteError::Sink(SinkError::Conflict(_))) => return Err(CommandFailure::Overtaken),
         Err(WriteError::Sink(error @ SinkError::Unknown(_))) => (writer.checkpoint().await, error),
         Err(WriteError::Sink(error @ SinkError::Trapped(_))) => (writer.reopen().await, error),
-        Err(error) => return Err(error.during("write").into()),
+        Err(error) => {
+            let error = error.during("write");
+            return Err(error.as_used_up_quota().unwrap_or(error).into());
+        }
     };
     let error = SessionError::of_sink("write", error);
     match stored {
@@ -133,7 +140,7 @@ impl<'a> Claim<'a> {
                 let (next, nothing) = (self.next()?, Rows::none(self.writes.info(&[])));
                 write(
                     &mut *writer.lock().await,
-                    nothing,
+                    &nothing,
                     Some(&self.stored),
                     &next,
                 )
@@ -155,7 +162,7 @@ pub(crate) async fn release(writer: &mut Writer<'_, impl Sink>, held: &str, writ
     let stored = writer.reopen().await;
     if stored.is_ok_and(|stored| stored.as_deref() == Some(held)) {
         let nothing = Rows::none(writes.info(&[]));
-        drop(write(writer, nothing, Some(held), &writes.release).await);
+        drop(write(writer, &nothing, Some(held), &writes.release).await);
     }
 }
 
@@ -169,7 +176,7 @@ pub(crate) async fn store(
     let text = next.encode().map_err(SessionError::from)?;
     write(
         writer,
-        Rows::none(BatchInfo::nothing(next)),
+        &Rows::none(BatchInfo::nothing(next)),
         expected,
         &text,
     )
@@ -295,7 +302,7 @@ mod tests {
         let written = async |stored| {
             write(
                 &mut Writer::new(&mut UnknownOutcomeSink(stored), None),
-                nothing(),
+                &nothing(),
                 Some("before"),
                 "after",
             )

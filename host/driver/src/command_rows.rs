@@ -1,42 +1,53 @@
 //! The in-memory batch that an operator's command, such as a replay or a repair, writes to a sink.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
+use std::io;
 use std::sync::{Arc, Mutex};
 
 use mz_sink_message::Message;
 use mz_sink_protocol::admission::Admission;
-use mz_sink_protocol::batch::{BatchInfo, BatchRows, PullError};
+use mz_sink_protocol::batch::BatchInfo;
 use mz_sink_protocol::chunk::Chunk;
-use mz_sink_protocol::dead_letter;
-use mz_sink_protocol::session::SessionConfig;
-use mz_sink_protocol::types::{Envelope, Op, View};
+use mz_sink_protocol::dead_letter::Refused;
+use mz_sink_protocol::keys::idempotency_key;
+use mz_sink_protocol::release::{Segment, SegmentId};
+use mz_sink_protocol::session::{SessionConfig, Write};
+use mz_sink_protocol::types::{Envelope, Guarantee, Op, View};
 use mz_sink_replay::Refusal;
 use mz_sink_replay::events::EventKind;
 
-use crate::batch::filtered;
+use crate::batch::{Acknowledged, Prepare};
 use crate::dead_letter::DeadLetters;
-use crate::disk::blocking;
+use crate::delivery::RowOrigin;
 use crate::mutex::lock;
+use crate::piece_size::PieceSize;
+use crate::sink::Sink;
+use crate::spill::{Spill, SpillStore};
+use crate::writer::{WriteError, Writer};
 
-/// The rows that the sink has rejected, keyed by their position in the batch.
-pub(crate) type Refused = Arc<Mutex<BTreeMap<u64, Refusal>>>;
-
-/// The batch that a command writes. It also records which rows the sink rejects.
+/// The batch that a command writes, and what has become of its rows.
 pub(crate) struct Rows {
     info: BatchInfo,
     chunks: Vec<Arc<Chunk>>,
-    left: VecDeque<usize>,
+    views: Arc<[View]>,
+    guarantee: Guarantee,
+    resync_of: Vec<u32>,
+    acknowledged: Acknowledged,
+    pub(crate) refusals: Refusals,
+}
+
+/// Collects the rows that the sink rejects. Clones share them.
+#[derive(Clone)]
+pub(crate) struct Refusals {
     sink_id: String,
     envelope: Envelope,
-    views: Vec<View>,
-    /// The rejected rows, keyed by position so that a row that is rejected again after a rewind
-    /// counts once.
-    refused: Refused,
-    resync_of: Vec<u32>,
+    /// Keyed by idempotency key, so that a row that is rejected again after a rewind counts once.
+    rows: Arc<Mutex<BTreeMap<String, Refusal>>>,
     /// The log for rows that the sink rejects during a repair. `None` for a replay, whose rows are
     /// already dead letters.
-    dead_letters: Option<Arc<dyn DeadLetters>>,
-    ignores_rejections: bool,
+    pub(crate) dead_letters: Option<Arc<dyn DeadLetters>>,
+    /// Whether a later write offers the same rows again.
+    pub(crate) are_ignored: bool,
 }
 
 impl Rows {
@@ -45,14 +56,17 @@ impl Rows {
         Self {
             info,
             chunks: Vec::new(),
-            left: VecDeque::new(),
-            sink_id: String::new(),
-            envelope: Envelope::Upsert,
-            views: Vec::new(),
-            refused: Arc::default(),
+            views: [].into(),
+            guarantee: Guarantee::Transactional,
             resync_of: Vec::new(),
-            dead_letters: None,
-            ignores_rejections: false,
+            acknowledged: Acknowledged::default(),
+            refusals: Refusals {
+                sink_id: String::new(),
+                envelope: Envelope::Upsert,
+                rows: Arc::default(),
+                dead_letters: None,
+                are_ignored: false,
+            },
         }
     }
 
@@ -65,33 +79,15 @@ impl Rows {
         config: &SessionConfig,
         views: &[View],
     ) -> Self {
-        Self {
-            left: (0..chunks.len()).collect(),
-            chunks,
-            sink_id: config.sink_id.clone(),
-            envelope: config.envelope,
-            views: views.to_vec(),
-            ..Self::none(info)
-        }
-    }
-
-    pub(crate) fn chunks(&self) -> &[Arc<Chunk>] {
-        &self.chunks
-    }
-
-    /// Keeps the rows that `is_kept` selects, which has one list for each chunk.
-    pub(crate) fn retain(&mut self, is_kept: &[Vec<bool>]) {
-        for (chunk, is_kept) in self.chunks.iter_mut().zip(is_kept) {
-            *chunk = filtered(chunk, is_kept);
-        }
-        self.info.rows = self.chunks.iter().map(|chunk| chunk.rows() as u64).sum();
-        self.chunks.retain(|chunk| chunk.rows() > 0);
-        self.rewind();
+        let mut rows = Self::none(info);
+        (rows.chunks, rows.views, rows.guarantee) = (chunks, views.into(), config.guarantee);
+        (rows.refusals.sink_id, rows.refusals.envelope) = (config.sink_id.clone(), config.envelope);
+        rows
     }
 
     /// Presents the rows, which must be of one view, as their original kind of event: snapshot,
     /// resync or change.
-    pub(crate) fn into_events(mut self, kind: EventKind) -> Self {
+    pub(crate) fn present_as(&mut self, kind: EventKind) {
         let views = self.chunks.first().map(|chunk| chunk.view);
         match kind {
             EventKind::Snapshot => self.info.snapshot_of.extend(views),
@@ -100,101 +96,123 @@ impl Rows {
         }
         // Switch to the diff envelope, so that a rejection applies to a single event instead of all
         // events with the same key.
-        self.envelope = Envelope::Diff;
-        self
+        self.refusals.envelope = Envelope::Diff;
     }
 
-    pub(crate) fn with_dead_letters(mut self, dead_letters: Option<Arc<dyn DeadLetters>>) -> Self {
-        self.dead_letters = dead_letters;
-        self
+    /// Writes the rows, and replaces the checkpoint `expected` with `next`.
+    pub(crate) async fn write(
+        &self,
+        writer: &mut Writer<'_, impl Sink>,
+        expected: Option<&str>,
+        next: &str,
+    ) -> Result<(), WriteError> {
+        let write = Write {
+            info: self.info.clone(),
+            views: self.views.clone(),
+            segments: self.chunks.iter().cloned().map(Segment::alone).collect(),
+            net: false,
+            expected: expected.map(str::to_owned),
+            next: next.into(),
+        };
+        let prepare = Prepare {
+            spill: Spill::new(Arc::new(NoSpill)),
+            requests: tokio::sync::mpsc::unbounded_channel().0,
+            dead_letters: Arc::new(self.refusals.clone()),
+            acknowledged: self.acknowledged.clone(),
+            memory: usize::MAX,
+            // The chunks have their previous rows already.
+            pairs_rows: false,
+            mode: writer.mode(self.guarantee),
+            envelope: self.refusals.envelope,
+            piece_size: Arc::new(Mutex::new(PieceSize::new(writer.meter()))),
+            progress: Arc::default(),
+        };
+        let resync_of = &self.resync_of;
+        writer
+            .write(RowOrigin::Command { resync_of }, &write, &prepare)
+            .await
     }
 
-    /// Ignores rejections, because a later write offers the same rows again.
-    pub(crate) fn without_rejections(mut self) -> Self {
-        self.ignores_rejections = true;
-        self
+    /// Returns the rows that the sink has rejected.
+    pub(crate) fn rejected(&self) -> Vec<Refusal> {
+        lock(&self.refusals.rows).values().cloned().collect()
     }
 
-    /// Returns a handle from which the rejected rows can be read after the write.
-    pub(crate) fn refused(&self) -> Refused {
-        self.refused.clone()
+    /// Returns the rows that a failed write has delivered or rejected. The failure has undone or hidden
+    /// those of a sink that commits a batch as a whole.
+    pub(crate) fn settled(&self, writer: &Writer<'_, impl Sink>) -> Vec<Refusal> {
+        let mode = writer.mode(self.guarantee);
+        let is_keyed = self.refusals.envelope == Envelope::Upsert;
+        if !(mode.sends_events() || (mode.is_leased() && is_keyed)) {
+            return Vec::new();
+        }
+        let chunks = self.chunks.iter();
+        let rows = chunks.flat_map(|chunk| (0..chunk.rows()).map(move |row| (chunk, row)));
+        let settled = self.acknowledged.settled();
+        (rows.zip(0..))
+            .filter(|(_, position)| settled.contains(position))
+            .map(|((chunk, row), _)| {
+                (self.refusals).refusal(&self.views[chunk.view as usize], chunk, row)
+            })
+            .collect()
     }
 }
 
-impl BatchRows for Rows {
-    fn info(&self) -> &BatchInfo {
-        &self.info
+impl Refusals {
+    fn refusal(&self, view: &View, chunk: &Chunk, row: usize) -> Refusal {
+        Refusal::new(&self.sink_id, view, self.envelope, chunk, row)
     }
+}
 
-    fn resync_of(&self) -> &[u32] {
-        &self.resync_of
-    }
-
-    fn next(&mut self, _: usize) -> Result<Option<(u64, Arc<Chunk>)>, PullError> {
-        let Some(index) = self.left.pop_front() else {
-            return Ok(None);
-        };
-        let before = self.chunks[..index].iter().map(|c| c.rows() as u64).sum();
-        Ok(Some((before, self.chunks[index].clone())))
-    }
-
-    fn rewind(&mut self) {
-        self.left = (0..self.chunks.len()).collect();
-    }
-
-    fn reject(&mut self, row: u64, category: &str, message: &str) -> Result<u64, PullError> {
-        self.reject_with_server_message(row, category, message, None)
+impl DeadLetters for Refusals {
+    fn keep(&self, refused: &Refused<'_>) -> io::Result<u64> {
+        self.keep_with_server_message(refused, None)
     }
 
     #[allow(clippy::disallowed_methods, reason = "a guest's text")]
-    fn reject_with_server_message(
-        &mut self,
-        row: u64,
-        category: &str,
-        message: &str,
+    fn keep_with_server_message(
+        &self,
+        refused: &Refused<'_>,
         server_message: Option<&str>,
-    ) -> Result<u64, PullError> {
-        if self.ignores_rejections {
-            return Ok(0);
-        }
-        let mut first = 0;
-        for chunk in &self.chunks {
-            let rows = chunk.rows() as u64;
-            if row < first + rows {
-                let at = (row - first) as usize;
-                let view = &self.views[chunk.view as usize];
-                let refusal = Refusal::new(&self.sink_id, view, self.envelope, chunk, at);
-                // Store dead letters only for puts. A dead letter for a delete would make
-                // verification accept a row that another writer has put under the same key.
-                let bytes = if let Some(letters) = &self.dead_letters
-                    && chunk.op(at) == Op::Put
-                {
-                    let refused = dead_letter::Refused {
-                        view,
-                        chunk,
-                        row: at,
-                        is_snapshot: false,
-                        category,
-                        message,
-                    };
-                    let kept =
-                        blocking(|| letters.keep_with_server_message(&refused, server_message));
-                    kept.map_err(|e| {
-                        PullError::NotKept(format!("the dead-letter log cannot be written: {e}"))
-                    })?
-                } else {
-                    let message = Message::from_guest(message).after("a row was rejected again: ");
-                    tracing::warn!(message = message.logged(), view = %view.name, category);
-                    0
-                };
-                let mut refused = lock(&self.refused);
-                refused.insert(row, refusal);
-                return Ok(bytes);
+    ) -> io::Result<u64> {
+        let Refused {
+            view,
+            chunk,
+            row,
+            category,
+            ..
+        } = *refused;
+        let bytes = match &self.dead_letters {
+            _ if self.are_ignored => return Ok(0),
+            // Store dead letters only for puts. A dead letter for a delete would make verification
+            // accept a row that another writer has put under the same key.
+            Some(letters) if chunk.op(row) == Op::Put => {
+                letters.keep_with_server_message(refused, server_message)?
             }
-            first += rows;
-        }
-        Err(PullError::Limit(format!(
-            "row {row} cannot be rejected: this batch has {first} rows"
-        )))
+            _ => {
+                let message =
+                    Message::from_guest(refused.message).after("a row was rejected again: ");
+                tracing::warn!(message = message.logged(), view = %view.name, category);
+                0
+            }
+        };
+        let id = idempotency_key(&self.sink_id, view, chunk, row, false);
+        lock(&self.rows).insert(id, self.refusal(view, chunk, row));
+        Ok(bytes)
     }
+}
+
+/// A command's rows are all in memory.
+struct NoSpill;
+
+impl SpillStore for NoSpill {
+    fn write(&self, _: SegmentId, _: &Chunk) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    fn read(&self, _: SegmentId) -> io::Result<Chunk> {
+        Err(io::ErrorKind::NotFound.into())
+    }
+
+    fn forget(&self, _: &[SegmentId]) {}
 }

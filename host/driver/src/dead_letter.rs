@@ -5,12 +5,15 @@ mod appender;
 mod file;
 mod summary;
 
+use std::collections::HashSet;
+use std::hash::BuildHasher as _;
 use std::io::{self};
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
 use mz_sink_message::Message;
 use mz_sink_protocol::dead_letter::Refused;
+use mz_sink_protocol::delivery::AWAITS_RECORD;
 use mz_sink_protocol::duplicates::ResolvedViolations;
 use mz_sink_protocol::keys;
 
@@ -186,6 +189,9 @@ impl DeadLetters for FileDeadLetters {
 pub(crate) struct Counted {
     pub(crate) kept_by: Arc<dyn DeadLetters>,
     pub(crate) progress: Arc<Progress>,
+    /// The hashes of the keys that have waited for a record, if the sink is leased. The dead letter
+    /// of such a key replaces its earlier one, and takes no further space.
+    pub(crate) waiting: Option<Mutex<HashSet<u64>>>,
 }
 
 impl DeadLetters for Counted {
@@ -198,9 +204,23 @@ impl DeadLetters for Counted {
         refused: &Refused<'_>,
         server_message: Option<&str>,
     ) -> io::Result<u64> {
+        let waiting = (self.waiting.as_ref()).filter(|_| refused.category == AWAITS_RECORD);
+        let refused = &Refused {
+            // The stores replace a key's dead letter if it is that of a snapshot.
+            is_snapshot: refused.is_snapshot || waiting.is_some(),
+            ..*refused
+        };
         let bytes = self
             .kept_by
             .keep_with_server_message(refused, server_message)?;
+        if let Some(waiting) = waiting {
+            let key = keys::key(refused.view, refused.chunk, refused.row);
+            let mut waiting = lock(waiting);
+            let hash = waiting.hasher().hash_one((&refused.view.name, key));
+            if !waiting.insert(hash) {
+                return Ok(0);
+            }
+        }
         self.progress.dead_lettered(refused.category);
         Ok(bytes)
     }

@@ -20,6 +20,7 @@ mod command_rows;
 mod compat;
 mod cursor;
 mod dead_letter;
+mod delivery;
 mod disk;
 mod holds;
 mod lease;
@@ -33,7 +34,6 @@ mod open;
 #[doc(hidden)]
 pub mod other_rows;
 mod piece_size;
-mod pieces;
 mod progress;
 mod replay;
 mod retire;
@@ -85,6 +85,8 @@ pub use run::Options;
 #[doc(hidden)]
 pub use run::{Services, run_spec};
 pub use shared_catalog::SharedCatalog;
+#[doc(hidden)]
+pub use sink::Fence;
 pub use sink::{Page, ReadBack, Retire, Sink, open_to_write};
 pub use source::{BlockEnd, RowBlock, Source};
 pub use spill::{SpillFiles, SpillStore};

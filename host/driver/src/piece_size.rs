@@ -27,6 +27,10 @@ pub struct Traffic {
     pub requests: u64,
     /// The total length of the pauses that a quota has caused.
     pub throttled: Duration,
+    /// The number of requests that a quota has refused.
+    pub refusals: u64,
+    /// The number of requests that may have changed a target.
+    pub mutations: u64,
 }
 
 /// Reads the current [`Traffic`] of a sink.
@@ -125,8 +129,19 @@ impl PieceSize {
         self.resize(u64::MAX, self.rows);
     }
 
+    /// Returns whether a quota has refused the current piece before it could change the target.
+    pub(crate) fn was_refused(&self) -> bool {
+        self.traffic().is_some_and(|now| {
+            now.refusals > self.start.refusals && now.mutations == self.start.mutations
+        })
+    }
+
     /// Records a failure.
     pub(crate) fn failed(&mut self) {
+        // A piece that has failed twice may be larger than the whole quota.
+        if self.successes == 0 && self.min_factor == MIN_FACTOR_AFTER_FAILURE {
+            self.rows = self.rows.div_ceil(2);
+        }
         (self.successes, self.min_factor) = (0, MIN_FACTOR_AFTER_FAILURE);
         self.resize(self.affordable(), 0);
     }
@@ -162,7 +177,7 @@ mod tests {
         let counter = sent.clone();
         let mut size = PieceSize::new(Some(Arc::new(move || Traffic {
             requests: counter.load(Relaxed),
-            throttled: Duration::ZERO,
+            ..Traffic::default()
         })));
         let (mut left, mut window, mut pieces) = (100_000, quota, 0);
         while left > 0 {
@@ -189,6 +204,11 @@ mod tests {
     }
 
     #[test]
+    fn a_quota_of_one_request_lets_a_load_finish() {
+        assert!(load(|rows| rows, 1).1 <= 200_000);
+    }
+
+    #[test]
     fn a_sink_that_batches_keeps_its_large_requests() {
         assert!(load(|rows| rows.div_ceil(1000), u64::MAX).1 <= 104);
         assert!(load(|rows| rows.div_ceil(100), 60).1 <= 1100);
@@ -204,6 +224,7 @@ mod tests {
         let mut size = PieceSize::new(Some(Arc::new(move || Traffic {
             requests: counter.load(Relaxed),
             throttled: Duration::from_secs(counter.load(Relaxed) / quota),
+            ..Traffic::default()
         })));
         let (mut left, mut pieces) = (100_000, Vec::new());
         while left > 0 {

@@ -23,7 +23,6 @@ use crate::budget::BudgetShare;
 use crate::command::{Claim, CommandFailure, MAX_ATTEMPTS, release, write};
 use crate::command_rows::Rows;
 use crate::dead_letter::DeadLetters;
-use crate::mutex::lock;
 use crate::open::{Inspection, Opened, admit, inspect_any_environment, open};
 use crate::sink::{Page, ReadBack, Sink};
 use crate::source::Source;
@@ -32,7 +31,7 @@ use prefetch::Prefetch;
 use prepare::prepare;
 use read::read_all;
 
-/// Why a replay failed. Nothing was written unless the error says so.
+/// Why a replay failed. A leased sink or an event sink may have delivered some of the rows.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 #[error("{}", self.message())]
@@ -70,7 +69,7 @@ impl ReplayFailure {
 #[doc(hidden)]
 pub type PauseWorker<'a> = Pin<Box<dyn Future<Output = Option<u64>> + Send + 'a>>;
 
-/// The services that a repair needs and a replay does not. Internal.
+/// The optional services of a repair or a replay. Internal.
 #[doc(hidden)]
 pub struct RepairHooks<'a, C> {
     /// Stores rejected rows before the commit.
@@ -82,6 +81,8 @@ pub struct RepairHooks<'a, C> {
     pub prefetch_sources: Vec<C>,
     /// The share of the memory budget for reading whole views, if workers use the same budget.
     pub budget: Option<BudgetShare>,
+    /// Receives the results for the rows that were delivered before a failure.
+    pub delivered: Option<&'a mut Vec<Replayed>>,
 }
 
 impl<C> Default for RepairHooks<'_, C> {
@@ -91,6 +92,7 @@ impl<C> Default for RepairHooks<'_, C> {
             pause: None,
             prefetch_sources: Vec::new(),
             budget: None,
+            delivered: None,
         }
     }
 }
@@ -189,6 +191,7 @@ async fn attempt<C: Source, S: Sink>(
     };
     let (opened, writes) = claim(source, writer, config, seed, owner_epoch, inspection).await?;
     let mut claim = Claim::new(&writes);
+    let mut delivered = Vec::new();
     let outcome = async {
         let read = async {
             let mut replayed = Vec::new();
@@ -203,79 +206,105 @@ async fn attempt<C: Source, S: Sink>(
         let writer = shared.get_mut();
         // Write the original events before the views' current rows, which are newer.
         replayed.sort_by_key(|group| group.events.is_none());
-        let events = replayed.partition_point(|group| group.events.is_some());
-        let (events, current) = replayed.split_at_mut(events);
-        for run in events.chunks_mut(1) {
+        let current = replayed.split_off(replayed.partition_point(|group| group.events.is_some()));
+        let mut write = GroupWrite {
+            writer,
+            job,
+            opened: &opened,
+            delivered: &mut delivered,
+        };
+        for run in replayed {
             let next = claim.next()?;
-            write_rows(writer, job, &opened, &claim, run, None, &next).await?;
+            write.run(&claim, vec![run], None, &next).await?;
             claim.stored = next;
             // Reopen the sink, so that it does not mistake the next write for a retry of the
             // previous write.
-            let reopened = writer.open(&opened.views).await;
+            let reopened = write.writer.open(&opened.views).await;
             reopened.map_err(|error| SessionError::of_sink("open", error))?;
         }
-        let next = writes.next_for(current)?;
-        let dead_letters = hooks.dead_letters;
-        write_rows(writer, job, &opened, &claim, current, dead_letters, &next).await?;
-        Ok(replayed)
+        let next = writes.next_for(&current)?;
+        Ok(write
+            .run(&claim, current, hooks.dead_letters, &next)
+            .await?)
     }
     .await;
-    if outcome.is_err() {
+    if let Err(failure) = outcome {
         release(shared.get_mut(), &claim.stored, &writes).await;
+        if let Some(out) = hooks.delivered {
+            *out = delivered;
+        }
+        return Err(failure);
     }
-    outcome
+    Ok(delivered)
 }
 
-/// Writes the rows of `replayed` as one batch, and records which of them the sink rejects.
-async fn write_rows<S: Sink>(
-    writer: &mut Writer<'_, S>,
-    job: &Job<'_, S>,
-    opened: &Opened,
-    claim: &Claim<'_>,
-    replayed: &mut [Replayed],
-    dead_letters: Option<Arc<dyn DeadLetters>>,
-    next: &str,
-) -> Result<(), CommandFailure> {
-    let chunks: Vec<_> = replayed
-        .iter()
-        .flat_map(|group| group.rows.clone())
-        .collect();
-    let form = replayed.first().and_then(|group| group.events.as_ref());
-    let mut views = opened.views.clone();
-    if let Some((form, chunk)) = form.zip(chunks.first()) {
-        views[chunk.view as usize] = form.view.clone();
-    }
-    writer.switch_views(&views).await?;
-    let chunks: Vec<_> = match form {
-        // These are the view's current rows, not original events, so their kind of change is
-        // unknown. This happens, for example, if the dead letters predate the sink's use of
-        // previous rows.
-        None if job.options.pairs_rows => chunks
+/// The writes of a replay that has claimed its sink.
+struct GroupWrite<'a, 'w, S> {
+    writer: &'a mut Writer<'w, S>,
+    job: &'a Job<'a, S>,
+    opened: &'a Opened,
+    /// The results for the rows that the sink has taken so far.
+    delivered: &'a mut Vec<Replayed>,
+}
+
+impl<S: Sink> GroupWrite<'_, '_, S> {
+    /// Writes the rows of `replayed` as one batch, and records which of them the sink rejects.
+    async fn run(
+        &mut self,
+        claim: &Claim<'_>,
+        mut replayed: Vec<Replayed>,
+        dead_letters: Option<Arc<dyn DeadLetters>>,
+        next: &str,
+    ) -> Result<(), CommandFailure> {
+        let (writer, job, opened) = (&mut *self.writer, self.job, self.opened);
+        let chunks: Vec<_> = replayed
             .iter()
-            .map(|chunk| pairing::of_unknown_kind(chunk).into())
-            .collect(),
-        _ => chunks,
-    };
-    let entries = replayed.iter().flat_map(|group| &group.entries);
-    let config = for_current_rows(job.config, job.options, entries);
-    let info = claim.writes.info(&chunks);
-    let rows = Rows::new(&opened.admission, info, chunks, &config, &views);
-    let rows = match form.map(|form| form.kind) {
-        // Send snapshot rows as plain changes. Otherwise this sink might treat them as a complete
-        // snapshot, and replace all rows at its receiver.
-        Some(EventKind::Snapshot) if !job.options.replays_snapshots => {
-            rows.into_events(EventKind::Change)
+            .flat_map(|group| group.rows.clone())
+            .collect();
+        let form = replayed.first().and_then(|group| group.events.as_ref());
+        let mut views = opened.views.clone();
+        if let Some((form, chunk)) = form.zip(chunks.first()) {
+            views[chunk.view as usize] = form.view.clone();
         }
-        Some(kind) => rows.into_events(kind),
-        None => rows.with_dead_letters(dead_letters),
-    };
-    let refused = rows.refused();
-    write(writer, rows, Some(&claim.stored), next).await?;
-    let refused = lock(&refused);
-    for refusal in refused.values() {
-        replayed.iter_mut().for_each(|group| group.refuse(refusal));
+        writer.switch_views(&views).await?;
+        let chunks: Vec<_> = match form {
+            // These are the view's current rows, not original events, so their kind of change is
+            // unknown. This happens, for example, if the dead letters predate the sink's use of
+            // previous rows.
+            None if job.options.pairs_rows => chunks
+                .iter()
+                .map(|chunk| pairing::of_unknown_kind(chunk).into())
+                .collect(),
+            _ => chunks,
+        };
+        let entries = replayed.iter().flat_map(|group| &group.entries);
+        let config = for_current_rows(job.config, job.options, entries);
+        let info = claim.writes.info(&chunks);
+        let mut rows = Rows::new(&opened.admission, info, chunks, &config, &views);
+        match form.map(|form| form.kind) {
+            // Send snapshot rows as plain changes. Otherwise this sink might treat them as a complete
+            // snapshot, and replace all rows at its receiver.
+            Some(EventKind::Snapshot) if !job.options.replays_snapshots => {
+                rows.present_as(EventKind::Change);
+            }
+            Some(kind) => rows.present_as(kind),
+            None => rows.refusals.dead_letters = dead_letters,
+        }
+        let mut written = write(writer, &rows, Some(&claim.stored), next).await;
+        if let Err(failure) = &mut written {
+            let settled = rows.settled(writer);
+            replayed.iter_mut().for_each(|group| group.retain(&settled));
+            let has_written = !(settled.is_empty() && self.delivered.is_empty());
+            if has_written && matches!(failure, CommandFailure::Overtaken) {
+                *failure = CommandFailure::Interrupted;
+            }
+        }
+        for refusal in rows.rejected() {
+            replayed.iter_mut().for_each(|group| group.refuse(&refusal));
+        }
+        self.delivered.extend(replayed);
+        written
     }
-    Ok(())
 }
 
 /// Claims the inspected sink with a new epoch. A running worker then waits, so the committed
@@ -303,7 +332,7 @@ async fn claim(
         let writes = Writes::new(&opened.stored, &opened.found, digest, seed)?;
         let nothing = Rows::none(writes.info(&[]));
         attempt += 1;
-        match write(writer, nothing, Some(&writes.stored), &writes.claim).await {
+        match write(writer, &nothing, Some(&writes.stored), &writes.claim).await {
             Ok(()) => return Ok((opened, writes)),
             Err(failure) if failure.is_outdated() && attempt < MAX_ATTEMPTS => {}
             Err(error) => return Err(error.into()),

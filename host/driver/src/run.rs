@@ -11,6 +11,7 @@ use mz_sink_protocol::session::{
     Command, Event, Notice, Outcome, Session, SessionConfig, SessionError, SourceCommand,
     SourceEvent, StreamedRows,
 };
+use mz_sink_protocol::types::Envelope;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
@@ -124,26 +125,26 @@ impl<B: RowBlock> Run<B> {
         let sink_id = || config.sink_id.clone();
         let context = services.context(&spec, &progress);
         let prefetched = std::mem::take(&mut services.prefetched);
-        let pairs_rows = spec.declares(Keyword::PreviousRows);
         let ledger = services.ledger.take().filter(|_| spec.keeps_ledger());
         let policy = &spec.settings().schema;
-        let ledger = ledger.map(|ledger| {
-            Ledger::new(ledger, &config, pairs_rows, seed).for_target(policy, sink.is_leased())
-        });
+        let mode = sink.fence().mode(spec.mode());
+        let ledger = ledger.map(|ledger| Ledger::new(ledger, &config, &spec, mode, seed));
         let (requests, row_requests) = mpsc::unbounded_channel();
         let prepare = Prepare {
             requests,
             spill: Spill::new(options.spill),
             acknowledged: Acknowledged::new(config.guarantee),
             memory: config.memory_bytes,
-            pairs_rows,
-            shares_target: policy.shares_target(),
-            sink_tracks_progress: spec.declares(Keyword::TracksProgress),
+            pairs_rows: spec.declares(Keyword::PreviousRows),
+            envelope: config.envelope,
+            mode,
             piece_size: Arc::new(Mutex::new(PieceSize::new(sink.meter()))),
             progress: progress.clone(),
             dead_letters: Arc::new(Counted {
                 kept_by: options.dead_letters,
                 progress: progress.clone(),
+                waiting: (mode.is_leased() && config.envelope == Envelope::Upsert)
+                    .then(Mutex::default),
             }),
         };
         let sources = sources

@@ -4,11 +4,37 @@ use std::future::Future;
 use std::sync::Arc;
 
 use mz_sink_protocol::batch::{BatchRows, SinkError};
+use mz_sink_protocol::delivery::DeliveryMode;
 use mz_sink_protocol::other_rows::Occupancy;
 use mz_sink_protocol::types::{Frontier, View};
 
 use crate::piece_size::Meter;
 use crate::state::SinkState;
+
+/// What keeps a replaced worker from writing. Internal.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fence {
+    /// The sink stores its checkpoint in its target, with a compare-and-set.
+    Target,
+    /// The host stores the checkpoint, and checks it before each write.
+    Store,
+    /// The host stores the checkpoint as a lease, under which it calls [`Sink::write_piece`].
+    Lease,
+}
+
+impl Fence {
+    /// Corrects a `declared` mode, because an embedder can lease a sink without declaring that.
+    pub(crate) fn mode(self, declared: DeliveryMode) -> DeliveryMode {
+        match (self == Self::Lease, declared.is_leased()) {
+            (true, false) => DeliveryMode::Leased {
+                shares_target: false,
+            },
+            (false, true) => DeliveryMode::Convergent,
+            _ => declared,
+        }
+    }
+}
 
 /// A sink: a component in the sandbox, or native code in a test.
 pub trait Sink: Send + 'static {
@@ -32,18 +58,10 @@ pub trait Sink: Send + 'static {
         next: String,
     ) -> impl Future<Output = Result<(), SinkError>> + Send;
 
-    /// Whether [`Self::write`] is known to check the stored checkpoint before it changes the
-    /// target. Internal.
+    /// Returns what keeps a replaced worker from writing. Internal.
     #[doc(hidden)]
-    fn checks_checkpoint_first(&self) -> bool {
-        false
-    }
-
-    /// Whether the host fences the sink with a lease, and so may call [`Self::write_piece`].
-    /// Internal.
-    #[doc(hidden)]
-    fn is_leased(&self) -> bool {
-        false
+    fn fence(&self) -> Fence {
+        Fence::Target
     }
 
     /// Writes some rows of a batch while the checkpoint is `expected`. A leased sink leaves the

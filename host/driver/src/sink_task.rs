@@ -16,12 +16,13 @@ use tokio::time::{Instant, timeout_at};
 use tracing::Instrument as _;
 
 use crate::batch::Prepare;
+use crate::delivery::RowOrigin;
 use crate::ledger::Ledger;
 use crate::other_rows::check_snapshot;
 use crate::progress::Progress;
 use crate::sink::Sink;
 use crate::state::Intent;
-use crate::writer::{Payload, WriteError, Writer};
+use crate::writer::{WriteError, Writer};
 
 /// A request to read the checkpoint for a waiting worker without reopening the sink. Reopening must
 /// be avoided because an operator may have retired the sink: `open` would then recreate its tables,
@@ -166,7 +167,7 @@ fn end_attempt(prepare: &Prepare, written: &Result<(), WriteError>) -> bool {
     if !is_deferred {
         prepare.piece_size().failed();
     }
-    let has_advanced = acknowledged.end_attempt(is_deferred || prepare.sink_tracks_progress);
+    let has_advanced = acknowledged.end_attempt(is_deferred || prepare.mode.tracks_progress());
     if matches!(error, WriteError::Sink(SinkError::Trapped(_))) {
         acknowledged.unpin();
     }
@@ -226,10 +227,8 @@ pub(crate) fn spawn<S: Sink>(
                 Command::ReadCheckpoint => Event::CheckpointRead(writer.checkpoint().await),
                 Command::Write(batch) => {
                     let _no_repair = progress.between_repairs().await;
-                    let payload = Payload::Batch {
-                        batch: &batch,
+                    let origin = RowOrigin::Batch {
                         plan: plan.as_ref(),
-                        prepare: &prepare,
                         report: &|prepared| report(Event::Ledger(prepared)),
                     };
                     let written = async {
@@ -238,9 +237,7 @@ pub(crate) fn spawn<S: Sink>(
                         {
                             check_snapshot(&writer.policy(), &last, &batch, plan.as_ref())?;
                         }
-                        writer
-                            .write(payload, batch.expected.as_deref(), &batch.next)
-                            .await
+                        writer.write(origin, &batch, &prepare).await
                     };
                     let written = written.instrument(commit_span(&sink_id, &batch));
                     let written = written.await;

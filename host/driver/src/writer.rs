@@ -2,9 +2,9 @@
 //! bookkeeping.
 //!
 //! ```text
-//!   worker ───Session admits───> Payload::Batch ───┐
-//!                                                  ├─> state ─> ledger ─> Checkpointed (store, lease) ─> sink
-//!   command ──Admission────────> Payload::Command ─┘
+//!   worker ───Session admits───┐
+//!                              ├─> state ─> Delivery ─> Checkpointed (store, lease) ─> sink
+//!   command ──Admission────────┘
 //! ```
 //!
 //! Workers and commands access their sink only through a [`Writer`], which never exposes it.
@@ -15,23 +15,22 @@ use mz_sink_compare::verification::Verification;
 use mz_sink_protocol::batch::SinkError;
 use mz_sink_protocol::catalog::{CatalogError, ObjectName};
 use mz_sink_protocol::checkpoint::Checkpoint;
+use mz_sink_protocol::delivery::DeliveryMode;
 use mz_sink_protocol::evolution::SchemaPolicy;
-use mz_sink_protocol::ledger::{self, BucketSums, Plan, Report, Status, SumRequest};
+use mz_sink_protocol::ledger::{self, BucketSums, Report, Status, SumRequest};
 use mz_sink_protocol::other_rows::Objection;
 use mz_sink_protocol::owner::{Claim, Claimed, Origin, Owner};
-use mz_sink_protocol::recovery::SinkSpec;
 use mz_sink_protocol::session::{SessionConfig, SessionError, Write};
 use mz_sink_protocol::types::{Envelope, Frontier, Guarantee, View};
-use tracing::Instrument as _;
 use tracing::field::display;
 
 use crate::batch::Prepare;
-use crate::command_rows::Rows;
+use crate::delivery::{Delivery, RowOrigin};
 use crate::disk::blocking;
-use crate::ledger::{Error, Ledger, check_checkpoint, withhold_all_deletes};
+use crate::ledger::Ledger;
 use crate::other_rows::objections;
-use crate::pieces;
-use crate::sink::{Page, ReadBack, Retire, Sink};
+use crate::piece_size::Meter;
+use crate::sink::{Fence, Page, ReadBack, Retire, Sink};
 use crate::state::{Identity, Intent, Opening, SinkState};
 
 /// The maximum number of attempts in [`Writer::find_state`]. An attempt can fail if a running
@@ -41,20 +40,6 @@ const FIND_ATTEMPTS: usize = 20;
 /// Why a command cannot write to a sink that depends on its ledger.
 pub(crate) const NO_LEDGER: &str = "the sink's ledger is not available here, so nothing was written; \
     run this command where the sink runs, or run the sink until it has rebuilt its ledger";
-
-/// The rows of a write.
-pub(crate) enum Payload<'a> {
-    /// A batch from the worker's session. Rejected rows become dead letters.
-    Batch {
-        batch: &'a Write,
-        plan: Option<&'a Plan>,
-        prepare: &'a Prepare,
-        report: &'a (dyn Fn(Report) + Sync),
-    },
-    /// Rows from an operator's command, all below the committed frontier. Replayed rows that are
-    /// rejected again remain dead letters.
-    Command(Box<Rows>),
-}
 
 pub(crate) enum WriteError {
     Sink(SinkError),
@@ -148,10 +133,23 @@ impl<'a, S: Sink> Writer<'a, S> {
     pub(crate) fn for_command(sink: &'a mut S, config: &SessionConfig, seed: u64) -> Self {
         let state = sink.state().filter(|_| config.envelope == Envelope::Upsert);
         let ledger = state.and_then(|state| {
-            let ledger = Ledger::new(state.ledger()?, config, false, seed);
-            Some(ledger.for_target(&state.spec().settings().schema, sink.is_leased()))
+            let (spec, options) = (state.spec(), state.ledger()?);
+            let mode = sink.fence().mode(spec.mode());
+            Some(Ledger::new(options, config, spec, mode, seed))
         });
         Self::new(sink, ledger).with_intent(Intent::Repair)
+    }
+
+    /// Returns the mode in which a command writes. A sink without state has only its `guarantee`.
+    pub(crate) fn mode(&self, guarantee: Guarantee) -> DeliveryMode {
+        self.sink.fence().mode(match &self.state {
+            Some(state) => state.spec().mode(),
+            None => DeliveryMode::declared(guarantee, &serde_json::Value::Null),
+        })
+    }
+
+    pub(crate) fn meter(&self) -> Option<Meter> {
+        self.sink.meter()
     }
 
     pub(crate) fn policy(&self) -> SchemaPolicy {
@@ -178,7 +176,7 @@ impl<'a, S: Sink> Writer<'a, S> {
     }
 
     pub(crate) fn has_checkpoint_store(&self) -> bool {
-        self.sink.checks_checkpoint_first()
+        self.sink.fence() != Fence::Target
     }
 
     pub(crate) fn recorded_views(&self) -> Vec<View> {
@@ -263,7 +261,14 @@ impl<'a, S: Sink> Writer<'a, S> {
         let Some(ledger) = &mut self.ledger else {
             return Ok(None);
         };
-        Ok(Some(ledger.inspect(self.sink, stored).await?))
+        let status = ledger.inspect(stored.as_deref()).await?;
+        if status != Status::Mismatched || stored.is_some() {
+            return Ok(Some(status));
+        }
+        // Read the checkpoint again: another worker may have started and written the ledger since
+        // it was read.
+        *stored = self.sink.checkpoint().await?;
+        Ok(Some(ledger.inspect(stored.as_deref()).await?))
     }
 
     pub(crate) fn ledger(&self) -> Option<&Ledger> {
@@ -319,13 +324,14 @@ impl<'a, S: Sink> Writer<'a, S> {
         Ok(())
     }
 
-    /// Writes the rows, and replaces the checkpoint `expected` by `next`.
+    /// Writes the rows of `write`, and replaces its expected checkpoint by its next one.
     pub(crate) async fn write(
         &mut self,
-        payload: Payload<'_>,
-        expected: Option<&str>,
-        next: &str,
+        origin: RowOrigin<'_>,
+        write: &Write,
+        prepare: &Prepare,
     ) -> Result<(), WriteError> {
+        let (expected, next) = (write.expected.as_deref(), &*write.next);
         if self.intent == Intent::Run && !self.has_checked_target {
             self.check_target(expected, next).await?;
         }
@@ -334,47 +340,17 @@ impl<'a, S: Sink> Writer<'a, S> {
         if let Some(ledger) = &mut self.ledger {
             unstamped = ledger.load_unstamped().await;
         }
-        match (payload, &mut self.ledger) {
-            (
-                Payload::Batch {
-                    batch,
-                    plan: Some(plan),
-                    prepare,
-                    report,
-                },
-                Some(ledger),
-            ) => {
-                let written = ledger.write(self.sink, prepare, batch, plan, report);
-                written.await.map_err(WriteError::Ledger)??;
-            }
-            (Payload::Batch { batch, prepare, .. }, ledger) => {
-                let spec = self.state.as_ref().map(|state| state.spec());
-                let is_unchecked = spec.is_some_and(SinkSpec::writes_before_commit)
-                    && !self.sink.checks_checkpoint_first();
-                if let Some(ledger) = ledger {
-                    ledger.warn_of_unrecorded_snapshots(batch);
-                }
-                match ledger {
-                    _ if batch.info.rows == 0 => {}
-                    Some(ledger) => ledger.check_ownership(self.sink, expected).await?,
-                    // This worker has no ledger, but must still check that no other worker has
-                    // taken over. The new worker may keep a ledger, and late rows from this worker
-                    // would make that ledger wrong.
-                    None if is_unchecked => check_checkpoint(self.sink, expected).await?,
-                    None => {}
-                }
-                let sink_id = ledger.as_ref().map_or("", |ledger| &ledger.sink_id);
-                write_unrecorded(self.sink, prepare, batch, sink_id).await?;
-            }
-            (Payload::Command(rows), None) => {
-                let expected = expected.map(str::to_owned);
-                self.sink.write(rows, expected, next.to_owned()).await?;
-            }
-            (Payload::Command(rows), Some(ledger)) => {
-                let written = ledger.write_command(self.sink, &self.views, rows, (expected, next));
-                written.await?;
-            }
-        }
+        let delivery = Delivery {
+            // A successor may keep a ledger although this writer has none, and late rows would make
+            // that ledger wrong.
+            may_meet_ledger: self.ledger.is_some() || self.state.is_some(),
+            sink: &mut *self.sink,
+            ledger: self.ledger.as_mut(),
+            origin,
+            write,
+            prepare,
+        };
+        delivery.run().await?;
         self.observe(Some(next)).await?;
         if let Some((ledger, loaded)) = self.ledger.as_mut().zip(unstamped) {
             ledger.restamp(loaded).await;
@@ -436,39 +412,6 @@ impl<'a, S: Sink> Writer<'a, S> {
         }
         Ok(())
     }
-}
-
-/// Writes a batch that no ledger records. Its progress then lasts only as long as this worker.
-async fn write_unrecorded(
-    sink: &mut impl Sink,
-    prepare: &Prepare,
-    batch: &Write,
-    sink_id: &str,
-) -> Result<(), WriteError> {
-    let netted = Write {
-        info: batch.info.clone(),
-        views: batch.views.clone(),
-        segments: batch.segments.clone(),
-        net: batch.net || prepare.shares_target,
-        expected: None,
-        next: String::new(),
-    };
-    let mut reader = prepare.batch(&netted)?.for_target()?;
-    reader.begin_attempt(batch.info.rows);
-    withhold_all_deletes(&reader, sink_id);
-    let span = tracing::info_span!("write");
-    if sink.is_leased() {
-        let written = pieces::write(sink, reader, None, batch).instrument(span);
-        return written.await.map_err(|error| match error {
-            Error::Sink(error) => error.into(),
-            error => SessionError::Ledger(error.to_string()).into(),
-        });
-    }
-    if sink.checks_checkpoint_first() {
-        reader.resume_events();
-    }
-    let written = sink.write(Box::new(reader), batch.expected.clone(), batch.next.clone());
-    Ok(written.instrument(span).await?)
 }
 
 impl<S: ReadBack> Writer<'_, S> {

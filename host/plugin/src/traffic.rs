@@ -49,6 +49,8 @@ pub struct Traffic {
     received: AtomicU64,
     unconfirmed_commits: AtomicU64,
     repeated: AtomicU64,
+    refusals: AtomicU64,
+    mutations: AtomicU64,
 }
 
 impl Traffic {
@@ -86,6 +88,30 @@ impl Traffic {
     #[doc(hidden)]
     pub fn record_repeated(&self) {
         self.repeated.fetch_add(1, Relaxed);
+    }
+
+    /// Returns how many requests a quota has refused, at the target or in the host. Internal.
+    #[doc(hidden)]
+    pub fn refusals(&self) -> u64 {
+        self.refusals.load(Relaxed)
+    }
+
+    /// Returns how many requests may have changed a target, including unfinished ones. Internal.
+    #[doc(hidden)]
+    pub fn mutations(&self) -> u64 {
+        self.mutations.load(Relaxed)
+    }
+
+    #[doc(hidden)]
+    pub fn record_mutation(&self) {
+        self.mutations.fetch_add(1, Relaxed);
+    }
+
+    /// Counts a request that a quota has refused, which therefore is no mutation. Internal.
+    #[doc(hidden)]
+    pub fn record_refusal(&self, was_mutation: bool) {
+        self.refusals.fetch_add(1, Relaxed);
+        self.mutations.fetch_sub(was_mutation.into(), Relaxed);
     }
 
     /// Counts a finished request.

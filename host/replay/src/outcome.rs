@@ -118,6 +118,18 @@ impl Replayed {
         }
     }
 
+    /// Keeps only the dead letters of `rows`, which a failed write has delivered or rejected. Internal.
+    #[doc(hidden)]
+    pub fn retain(&mut self, rows: &[Refusal]) {
+        let rows = rows.iter().filter(|row| row.view == self.view);
+        let aliases = |name| self.stands_for.get(name).into_iter().flatten();
+        let names: BTreeSet<_> = (rows.flat_map(|row| &row.names))
+            .flat_map(|name| aliases(name).chain([name]))
+            .collect();
+        self.entries
+            .retain(|entry| names.contains(&entry.key) || names.contains(&entry.id));
+    }
+
     /// Returns the number of rows that the sink accepted. Only meaningful after the write.
     pub fn rows_written(&self) -> usize {
         let rows: usize = self.rows.iter().map(|chunk| chunk.rows()).sum();

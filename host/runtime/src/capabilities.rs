@@ -47,7 +47,7 @@ pub(crate) fn log_warnings(config: &Config) -> JoinSet<()> {
     task
 }
 
-/// Makes the host repeat requests that get a 429, as it does for a leased sink. Internal.
+/// Makes the host repeat requests that get a 429, as it does in a worker. Internal.
 #[doc(hidden)]
 pub fn retry_throttled(capabilities: &mut Capabilities) {
     let queue = SinkQueue::new(&[], true);

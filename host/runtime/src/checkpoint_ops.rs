@@ -185,7 +185,7 @@ pub fn snapshot_effect(deployment: &Deployment) -> &'static str {
             "The target is shared: the sink writes every row again, and deletes only those of its own \
              rows that have left the view."
         }
-        _ if crate::checkpoints::is_leased(&deployment.inspection) => {
+        _ if deployment.mode.is_leased() => {
             "Its rows replace those in the target, which can be incomplete until the snapshot \
              finishes. If the sink has `clear`, this also deletes the rows of other writers."
         }

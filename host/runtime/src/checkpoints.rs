@@ -6,6 +6,7 @@ use mz_sink_checkpoints::{Checkpoints, FileCheckpoint, PostgresCheckpoint};
 use mz_sink_config::{CheckpointStore, Config};
 use mz_sink_connect::{ConnectOptions, Names};
 use mz_sink_driver::{Checkpointed, Keeper, LeaseTerms};
+use mz_sink_protocol::delivery::DeliveryMode;
 use mz_sink_protocol::other_rows::{self, OtherRows};
 use mz_sink_protocol::types::{Envelope, Guarantee};
 use mz_sink_sandbox::Inspection;
@@ -13,24 +14,27 @@ use mz_sink_sandbox::Inspection;
 use crate::failure::Failure;
 use crate::{load, previous_rows};
 
-/// Returns whether a sink relies on the host's lease, because its target has no compare-and-set.
-pub fn is_leased(inspection: &Inspection) -> bool {
-    let schema = serde_json::from_str::<serde_json::Value>(&inspection.config_schema);
-    inspection.guarantee == Guarantee::Convergent
-        && schema.is_ok_and(|schema| schema["mz:leased"] == true)
+/// Returns the delivery mode that a component declares. A deployment has it
+/// already. Internal.
+#[doc(hidden)]
+pub fn declared_mode(inspection: &Inspection) -> DeliveryMode {
+    let schema = serde_json::from_str(&inspection.config_schema);
+    DeliveryMode::declared(inspection.guarantee, &schema.unwrap_or_default())
 }
 
-/// Returns whether a leased sink declares that it never deletes, which implies a shared target. Internal.
-#[doc(hidden)]
-pub fn never_deletes(inspection: &Inspection) -> bool {
-    let schema = serde_json::from_str::<serde_json::Value>(&inspection.config_schema);
-    is_leased(inspection) && schema.is_ok_and(|schema| schema["mz:never-deletes"] == true)
+/// Returns whether a sink relies on the host's lease, because its target has no compare-and-set.
+pub fn is_leased(inspection: &Inspection) -> bool {
+    declared_mode(inspection).is_leased()
 }
 
 /// Rejects a `target.other_rows` setting that this sink cannot honour.
-pub(crate) fn check_other_rows(config: &Config, inspection: &Inspection) -> Result<(), Failure> {
+pub(crate) fn check_other_rows(
+    config: &Config,
+    inspection: &Inspection,
+    mode: DeliveryMode,
+) -> Result<(), Failure> {
     let problem = match config.source_settings().schema.other_rows {
-        Some(_) if !is_leased(inspection) => {
+        Some(_) if !mode.is_leased() => {
             "applies only to leased sinks, and this sink is not leased; remove it"
         }
         Some(OtherRows::Keep)
@@ -38,7 +42,7 @@ pub(crate) fn check_other_rows(config: &Config, inspection: &Inspection) -> Resu
         {
             "\"keep\" needs a key to recognise the sink's rows; use the upsert envelope"
         }
-        Some(OtherRows::Refuse | OtherRows::Replace) if never_deletes(inspection) => {
+        Some(OtherRows::Refuse | OtherRows::Replace) if mode.shares_target() => {
             "must be \"keep\", because this sink never deletes; remove it"
         }
         _ => return Ok(()),

@@ -166,7 +166,7 @@ pub fn remove(store: &mut dyn LetterStore, chosen: &[Entry]) -> Result<String, F
 /// be stopped.
 ///
 /// # Errors
-/// Returns an error if the rows could not be written. The dead letters then stay in the store.
+/// Returns an error if the rows could not be written. Their dead letters then stay in the store.
 pub async fn replay_ids(
     component: &ComponentPlace,
     config: &Config,
@@ -209,15 +209,28 @@ pub async fn replay_into(
         is_rehearsal: is_dry_run,
         ..ReplayOptions::default()
     };
-    let replayed = rewrite(deployment, chosen, options, RepairHooks::default()).await?;
-    let done: BTreeSet<_> = replayed_entries(&replayed)
+    let (count, mut delivered) = (chosen.len(), Vec::new());
+    let hooks = RepairHooks {
+        delivered: Some(&mut delivered),
+        ..RepairHooks::default()
+    };
+    let outcome = rewrite(deployment, chosen, options, hooks).await;
+    let done: BTreeSet<_> = replayed_entries(outcome.as_ref().unwrap_or(&delivered))
         .filter(|(replayed, entry)| replayed.stays(entry).is_none())
         .map(|(_, entry)| entry.id.clone())
         .collect();
-    if !is_dry_run {
+    if !is_dry_run && (outcome.is_ok() || !done.is_empty()) {
         store.retain(&|entry| !done.contains(&entry.id))?;
     }
-    Ok(report(&replayed, done.len(), is_dry_run))
+    match outcome {
+        Ok(replayed) => Ok(report(&replayed, done.len(), is_dry_run)),
+        Err(failure) if done.is_empty() => Err(failure),
+        Err(failure) => {
+            let (done, left) = (counted(done.len()), count - done.len());
+            let progress = format!("{done} replayed, and {left} left for the next replay: ");
+            Err(failure.map_message(|message| message.after(&progress)))
+        }
+    }
 }
 
 /// Writes the keys of `entries` as their views have them, for a replay or a repair.

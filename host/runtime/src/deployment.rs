@@ -11,6 +11,7 @@ use mz_sink_driver::Checkpointed;
 use mz_sink_http::{HttpClient, RateLimiter, SinkQueue};
 use mz_sink_protocol::admission;
 use mz_sink_protocol::catalog::{IdentityPolicy, ResolvedObject};
+use mz_sink_protocol::delivery::DeliveryMode;
 use mz_sink_protocol::evolution::SchemaPolicy;
 use mz_sink_protocol::other_rows::OtherRows;
 use mz_sink_protocol::recovery::{Keyword, SinkSpec};
@@ -46,6 +47,9 @@ pub struct Deployment {
     pub config: Config,
     /// The component's metadata.
     pub inspection: Inspection,
+    /// The delivery mode that the component declares. An operator can also share a leased sink's
+    /// target: see [`Self::shares_target`].
+    pub(crate) mode: DeliveryMode,
     /// The quotas that sinks created from this deployment are charged to.
     pub accounting: Option<Accounting>,
     /// Catalog objects that are already resolved. Sources created from this deployment use them
@@ -83,18 +87,21 @@ impl Deployment {
         mut config: Config,
     ) -> Result<Self, Failure> {
         let is_unset = config.source_settings().schema.other_rows.is_none();
-        if is_unset && checkpoints::never_deletes(&inspection) {
+        let mode = checkpoints::declared_mode(&inspection);
+        if is_unset && mode.shares_target() {
             config.set_other_rows(OtherRows::Keep);
         }
         previous_rows::check(&config, &inspection)?;
-        checkpoints::check_other_rows(&config, &inspection)?;
+        checkpoints::check_other_rows(&config, &inspection, mode)?;
         let connect = connect_options(&config)?;
-        // A failed write costs a leased sink a wait for its lease, so the host waits out its 429s.
-        let is_leased = checkpoints::is_leased(&inspection);
-        let http_queue = Arc::new(SinkQueue::new(config.request_quotas(), is_leased));
+        let http_queue = Arc::new(SinkQueue::new(
+            config.request_quotas(),
+            mode.waits_out_throttling(),
+        ));
         Ok(Self {
             config,
             inspection,
+            mode,
             accounting: None,
             known_objects: Vec::new(),
             state: OnceLock::new(),
@@ -268,8 +275,7 @@ impl Deployment {
     /// Returns whether an extra row in the target may belong to another writer. This is the case
     /// for a leased sink whose `target.other_rows` is unset or `refuse`.
     pub(crate) fn has_unknown_writers(&self) -> bool {
-        checkpoints::is_leased(&self.inspection)
-            && matches!(self.other_rows(), None | Some(OtherRows::Refuse))
+        self.mode.is_leased() && matches!(self.other_rows(), None | Some(OtherRows::Refuse))
     }
 
     pub(crate) fn can_read_back(&self) -> bool {
@@ -316,16 +322,16 @@ pub fn schema_policy(config: &Config, inspection: &Inspection) -> SchemaPolicy {
         ..
     } = config.source_settings().schema;
     let mut policy = SchemaPolicy::declared(on_change, &inspection.config_schema, &config.sink);
-    let is_leased = checkpoints::is_leased(inspection);
+    let mode = checkpoints::declared_mode(inspection);
     admission::bind_component(
         &mut policy,
         &inspection.name,
         inspection.guarantee,
-        is_leased,
+        mode.is_leased(),
     );
-    if is_leased {
+    if let DeliveryMode::Leased { shares_target } = mode {
         policy.settings.bind_to_target(config.target_addresses());
-        let implied = checkpoints::never_deletes(inspection).then_some(OtherRows::Keep);
+        let implied = shares_target.then_some(OtherRows::Keep);
         policy.other_rows = implied.or(other_rows);
         // A shared target is never cleared: a snapshot arrives as puts and deletes, which any sink
         // can apply.

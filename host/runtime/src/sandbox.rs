@@ -65,6 +65,8 @@ impl mz_sink_driver::Sink for Sandboxed {
             Traffic {
                 requests: sent.saturating_sub(usage.traffic.repeated()),
                 throttled: usage.throttled_time(),
+                refusals: usage.traffic.refusals(),
+                mutations: usage.traffic.mutations(),
             }
         }))
     }

@@ -20,7 +20,7 @@ use mz_sink_protocol::session::{KeyCheck, OnKeyViolation, SessionError};
 use mz_sink_protocol::types::Guarantee;
 
 use crate::last_failure::now_ms;
-use crate::{Deployment, Failure, checkpoints, dead_letters, last_run};
+use crate::{Deployment, Failure, dead_letters, last_run};
 use pacing::ReadPacer;
 pub use repair::{Repaired, repair, rows_to_repair};
 #[doc(hidden)]
@@ -149,7 +149,7 @@ async fn compare_views(
     progress: &VerifyProgress,
 ) -> Result<Vec<Verified>, Failure> {
     limits.keeps_duplicated_keys = keeps_duplicated_keys(deployment);
-    limits.is_leased = checkpoints::is_leased(&deployment.inspection);
+    limits.is_leased = deployment.mode.is_leased();
     limits.shares_target = deployment.shares_target();
     let config = &deployment.config;
     // Fail early if the dead letters are unreadable, because the `rejected` callback cannot return

@@ -10,7 +10,8 @@ use std::time::Duration;
 use mz_sink_config::{ComponentPlace, Config};
 use mz_sink_driver::{Progress, SpillFiles};
 use mz_sink_http::{HttpClient, RateLimiter};
-use mz_sink_protocol::types::{Envelope, Guarantee};
+use mz_sink_protocol::delivery::DeliveryMode;
+use mz_sink_protocol::types::Envelope;
 use mz_sink_sandbox::{Counts, Engine, Inspection, Usage};
 use mz_sink_scheduler::Share;
 use tokio::runtime::Handle;
@@ -193,10 +194,10 @@ impl Worker {
 }
 
 fn guarantee(inspection: &Inspection) -> &'static str {
-    match inspection.guarantee {
-        Guarantee::Transactional => "transactional",
-        Guarantee::Convergent if checkpoints::is_leased(inspection) => "leased",
-        Guarantee::Convergent => "convergent",
-        Guarantee::AtLeastOnce => "at-least-once",
+    match checkpoints::declared_mode(inspection) {
+        DeliveryMode::Transactional => "transactional",
+        DeliveryMode::Leased { .. } => "leased",
+        DeliveryMode::Convergent => "convergent",
+        DeliveryMode::Events { .. } => "at-least-once",
     }
 }

@@ -34,6 +34,8 @@ pub(crate) struct ModelSink {
     in_doubt: bool,
     /// Whether `checkpoint` has succeeded since the last write.
     has_reread: bool,
+    /// Whether any write has had a snapshot.
+    has_seen_snapshot: bool,
 }
 
 impl ModelSink {
@@ -44,6 +46,7 @@ impl ModelSink {
             is_open: false,
             in_doubt: false,
             has_reread: false,
+            has_seen_snapshot: false,
         }
     }
 
@@ -169,7 +172,18 @@ impl ModelSink {
             self.link.reject(&mut *rows, 0, &changes).await?;
         }
         point(&self.link.sim, self.link.worker, "pulled").await;
-        if commit.info.committed.is_none() && !commit.resync_of.is_empty() {
+        // A leased sink that owns its target gets rows without clearing it only in a continued load.
+        self.has_seen_snapshot |= !commit.info.snapshot_of.is_empty();
+        let is_shared = self
+            .link
+            .sim
+            .state()
+            .profile
+            .settings
+            .schema
+            .shares_target();
+        let has_first_rows = commit.info.committed.is_none() && commit.info.rows > 0;
+        if has_first_rows && !self.has_seen_snapshot && !is_shared {
             self.link.sim.state().count("a first snapshot continued");
         }
         let written = match kind {

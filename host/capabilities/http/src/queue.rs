@@ -78,7 +78,14 @@ impl PendingRequest {
             let traffic = &self.budget.usage().traffic;
             // The slot is kept until the origin's queue knows the outcome, so that the next request
             // sees a pause.
-            let _slot = slot.inspect_err(|_| traffic.record(RequestOutcome::NotSent))?;
+            let _slot = slot.inspect_err(|_| {
+                traffic.record(RequestOutcome::NotSent);
+                traffic.record_refusal(false);
+            })?;
+            let is_mutation = !self.ready.method.is_safe();
+            if is_mutation {
+                traffic.record_mutation();
+            }
             let result = self.attempt().await;
             self.budget.usage().traffic.record(outcome(&result));
             let response = result.as_ref().ok();
@@ -87,6 +94,7 @@ impl PendingRequest {
                 self.explain_refusal(response.status);
             }
             if let Some(refusal) = response.filter(|response| response.status == 429) {
+                self.budget.usage().traffic.record_refusal(is_mutation);
                 let asked = retry_after::parse(&refusal.headers);
                 if ticket.as_mut().is_some_and(|ticket| ticket.refused(asked)) {
                     self.queue.retries.fetch_add(1, Relaxed);

@@ -16,12 +16,10 @@ use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use mz_sink_protocol::dead_letter::{Entry, KEY_VIOLATION};
+use mz_sink_protocol::delivery::AWAITS_RECORD;
 
 use super::KeyComparison;
 use crate::Form;
-
-/// The category with which a sink sets a row aside until the target has a record for it.
-const AWAITS_RECORD: &str = "awaits-record";
 
 /// The rejected changes of one view.
 #[derive(Debug)]

@@ -148,6 +148,14 @@ impl StoredSettings {
         settings.filter(|(name, _)| matches!(self.affects.get(*name), None | Some(Affects::Target)))
     }
 
+    /// Returns a digest of the component `code` and of every setting that may shape its rows.
+    pub(crate) fn digest_of_writer(&self, code: &str) -> String {
+        let settings = self.values.as_object().into_iter().flatten();
+        let settings =
+            settings.filter(|(name, _)| self.affects.get(*name) != Some(&Affects::Nothing));
+        digest(&json!([code, BTreeMap::from_iter(settings)]))
+    }
+
     fn number_digests(&self) -> Digests {
         let settings = self.locating();
         let entry =

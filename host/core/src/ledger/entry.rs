@@ -66,6 +66,61 @@ impl Version {
     }
 }
 
+/// The entries of one key as they are stored. The flag is true if the entry's run is confirmed.
+#[derive(Clone, Debug, Default)]
+pub struct Entries(pub Vec<(Version, bool)>);
+
+impl Entries {
+    /// Returns the entry that describes the key in the target, if there is one.
+    pub fn newest(&self) -> Option<Version> {
+        let interpret = |(version, is_confirmed): &(Version, bool)| {
+            if *is_confirmed {
+                *version
+            } else {
+                version.unconfirmed()
+            }
+        };
+        self.0.iter().map(interpret).max_by_key(Version::precedence)
+    }
+
+    /// Whether the sink may have put the key, and has not deleted it since.
+    pub fn may_be_present(&self) -> bool {
+        self.newest()
+            .is_some_and(|version| version.state != State::Deleted)
+    }
+
+    fn deliveries(&self) -> impl Iterator<Item = &Version> {
+        let confirmed = self.0.iter().filter(|(_, is_confirmed)| *is_confirmed);
+        confirmed
+            .map(|(entry, _)| entry)
+            .filter(|entry| matches!(entry.state, State::Present(_) | State::Deleted))
+    }
+
+    /// Returns the time of the newest change that is known to have been delivered.
+    pub(crate) fn last_delivery(&self) -> Option<Timestamp> {
+        self.deliveries().map(|entry| entry.time).max()
+    }
+
+    /// Whether an event sink has delivered `change`. Events are confirmed in order, so a confirmed
+    /// later event of the key proves that too.
+    pub(crate) fn has_delivered(&self, change: Version) -> bool {
+        // A replayed dead letter may have arrived after the events that were confirmed before it.
+        let rejections = (self.0.iter()).filter(|(entry, _)| entry.state == State::Rejected);
+        let last_rejection = rejections.map(|(entry, _)| entry.time).max();
+        self.deliveries().any(|entry| {
+            Some(entry.time) > last_rejection && (entry.time > change.time || *entry == change)
+        })
+    }
+
+    /// Whether these entries make the unconfirmed entry `mark` redundant.
+    pub fn supersede(&self, mark: Version) -> bool {
+        self.0.iter().any(|(entry, _)| {
+            entry.time >= mark.time
+                && (mark.state != State::Rejected || entry.state == State::Rejected)
+        })
+    }
+}
+
 /// Compacts the entries of one key, which may be in any order. Pass the committed frontier only if
 /// `versions` has all entries of the key, because only then can deletes be dropped and
 /// multiplicities be summed.

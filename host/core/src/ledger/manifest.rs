@@ -95,8 +95,8 @@ impl KeySet {
     }
 }
 
-/// A series of attempts at one snapshot. An attempt continues the previous one, as a resync, if the
-/// ledger has recorded an equal `Load`.
+/// A series of attempts at one snapshot. An attempt that [continues](Self::continues) the previous
+/// one sends only the rows that differ from the ledger.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Load {
     /// The id that the checkpoint carries until the snapshot commits. A worker whose ledger lacks
@@ -105,6 +105,17 @@ pub struct Load {
     pub id: String,
     /// A digest of the snapshot's views and of the settings that determine its rows and its target.
     pub digest: String,
+    /// A digest of the component and its settings. Release 0.1.7 does not record it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub writer: Option<String>,
+}
+
+impl Load {
+    /// Returns whether the rows that `earlier` has delivered are those that this load would send.
+    pub fn continues(&self, earlier: &Self) -> bool {
+        (&self.id, &self.digest) == (&earlier.id, &earlier.digest)
+            && (earlier.writer.is_none() || earlier.writer == self.writer)
+    }
 }
 
 /// The root record of a ledger. It lists the ledger's pages, and the tags of the checkpoints that
@@ -159,6 +170,13 @@ pub struct Manifest {
     /// they were written rather than by timestamp, because its target keeps the last write.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sequence: Option<u64>,
+    /// The value of `sequence` at the first attempt at the uncommitted batch.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub batch_start: Option<u64>,
+    /// The rows of the uncommitted batch that the sink has rejected, by view name. Unlike the tables,
+    /// these runs have each row's digest, so that a later attempt recognises the row.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub rejected: BTreeMap<String, Vec<Run>>,
 }
 
 impl Manifest {
@@ -180,6 +198,8 @@ impl Manifest {
             load: None,
             progress: None,
             sequence: None,
+            batch_start: None,
+            rejected: BTreeMap::new(),
         }
     }
 
@@ -221,9 +241,10 @@ impl Manifest {
         *self.sequence.insert(last.saturating_add(1))
     }
 
-    /// Returns the runs of all tables.
+    /// Returns all runs.
     pub fn runs(&self) -> impl Iterator<Item = &Run> {
-        self.tables.values().flat_map(|table| &table.runs)
+        let of_tables = self.tables.values().flat_map(|table| &table.runs);
+        of_tables.chain(self.rejected.values().flatten())
     }
 
     /// Returns the ranges of page ids that no run uses.

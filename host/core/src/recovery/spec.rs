@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use crate::budget::MemoryBudget;
 use crate::catalog::{CatalogError, ObjectName, ObjectRef, ResolvedObject};
+use crate::delivery::DeliveryMode;
 use crate::evolution::SchemaPolicy;
 use crate::retry::RetryPolicy;
 use crate::session::config::{KeyCheck, OnHistoryLoss, OnViewError, SessionConfig, ViewConfig};
@@ -156,11 +157,19 @@ impl SinkSpec {
         self.hold_limit
     }
 
-    /// Returns whether rows can reach the target even if their commit fails, as when the writing
-    /// worker has been replaced.
-    #[doc(hidden)]
-    pub fn writes_before_commit(&self) -> bool {
-        self.guarantee != Guarantee::Transactional
+    pub fn mode(&self) -> DeliveryMode {
+        let policy = &self.settings.schema;
+        let shares_target = policy.shares_target();
+        match self.guarantee {
+            Guarantee::Transactional => DeliveryMode::Transactional,
+            Guarantee::Convergent if shares_target || policy.leased_target().is_some() => {
+                DeliveryMode::Leased { shares_target }
+            }
+            Guarantee::Convergent => DeliveryMode::Convergent,
+            Guarantee::AtLeastOnce => DeliveryMode::Events {
+                tracks_progress: self.declares(Keyword::TracksProgress),
+            },
+        }
     }
 
     /// Returns whether the target stores a view's current rows, as opposed to only receiving

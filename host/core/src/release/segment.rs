@@ -27,7 +27,8 @@ pub struct Segment {
 
 impl Segment {
     /// Creates a segment for a chunk that was never buffered. Such a segment has no unique id.
-    pub(crate) fn alone(chunk: Arc<Chunk>) -> Self {
+    #[doc(hidden)]
+    pub fn alone(chunk: Arc<Chunk>) -> Self {
         Self {
             id: SegmentId::MAX,
             rows: chunk.rows(),

@@ -269,6 +269,19 @@ impl SessionError {
         }
     }
 
+    /// Returns [`Self::QuotaUsedUp`] if the sink has asked for so long a wait that a process which is
+    /// meant to end should leave the rest to its next run. Internal.
+    #[doc(hidden)]
+    pub fn as_used_up_quota(&self) -> Option<Self> {
+        const MAX_WAIT: std::time::Duration = std::time::Duration::from_secs(15 * 60);
+        let (Self::SinkRetryable(call) | Self::SinkUnknown(call)) = self else {
+            return None;
+        };
+        let wait = std::time::Duration::from_millis(call.failure.retry_after_ms?.into());
+        let last = Box::new(self.clone());
+        (wait > MAX_WAIT).then_some(Self::QuotaUsedUp { last, wait })
+    }
+
     /// Adds a hint that names `relation` (in SQL syntax) if this is an evaluation error from
     /// reading it. Internal.
     #[doc(hidden)]

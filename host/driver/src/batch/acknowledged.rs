@@ -12,6 +12,7 @@ use mz_sink_protocol::session::Write;
 use mz_sink_protocol::types::{Guarantee, Timestamp};
 use rangemap::RangeSet;
 
+use super::Order;
 use crate::mutex::lock;
 
 /// The most separate ranges of rows that a sink can settle. Further ones are sent again in a retry.
@@ -32,7 +33,7 @@ pub(super) struct BatchKey {
     generation: u64,
     segments: Vec<SegmentKey>,
     /// Whether the rows are exactly those of the segments, in the same order.
-    pub(super) follows_segments: bool,
+    follows_segments: bool,
 }
 
 impl BatchKey {
@@ -75,6 +76,10 @@ struct State {
     hidden: RangeSet<u64>,
     /// The rows that the ledger has not yet been asked about.
     unchecked: RangeSet<u64>,
+    /// The order of the rows, unless they have that of the segments.
+    order: Option<Arc<Order>>,
+    /// The number of deletes at the start of a shared target's batch.
+    deletes: u64,
     /// Whether the next attempt must show the sink the same rows as the last one.
     is_pinned: bool,
     /// Whether a leased sink has cleared its target for the batch's snapshots.
@@ -115,15 +120,18 @@ impl Acknowledged {
         }
     }
 
-    /// Starts an attempt at a batch of `rows` rows. A retry of the same batch, which may have grown,
-    /// keeps the rows that are already settled.
-    pub(super) fn begin(&self, batch: &BatchKey, rows: u64) {
+    /// Starts an attempt at a batch of `rows` rows. A retry of the same batch, or of one that has
+    /// grown if `may_grow` is true, keeps the rows that are already settled.
+    pub(super) fn begin(&self, batch: &BatchKey, rows: u64, may_grow: bool) {
         let mut state = lock(&self.state);
         if state.batch.as_ref() == Some(batch) {
             return;
         }
         let earlier = std::mem::take(&mut *state);
-        let moves = earlier.batch.and_then(|earlier| batch.moves_from(&earlier));
+        let moves = earlier
+            .batch
+            .filter(|_| may_grow && earlier.order.is_none());
+        let moves = moves.and_then(|earlier| batch.moves_from(&earlier));
         state.batch = Some(batch.clone());
         state.unchecked.extend((rows > 0).then_some(0..rows));
         state.is_pinned = earlier.is_pinned && moves.is_some();
@@ -197,19 +205,34 @@ impl Acknowledged {
         }
     }
 
-    /// Returns the rows that have never been passed to [`Self::withhold`] for a decision.
+    /// Returns the rows that have never been passed to [`Self::decide`].
     pub(crate) fn unchecked(&self) -> RangeSet<u64> {
         lock(&self.state).unchecked.clone()
     }
 
-    /// Decides about all [unchecked](Self::unchecked) rows: the sink never gets the `withheld` ones.
-    pub(crate) fn withhold(&self, withheld: RangeSet<u64>) {
+    /// Decides about all [unchecked](Self::unchecked) rows: the sink never gets the `withheld` ones,
+    /// which are positions in the unsorted batch, and gets the others in `order`.
+    pub(crate) fn decide(&self, mut withheld: RangeSet<u64>, order: Option<Order>, deletes: u64) {
+        if let Some(order) = order.as_ref().filter(|_| !withheld.is_empty()) {
+            let rows = (0..).zip(order.positions());
+            let rows = rows.filter(|(_, unsorted)| withheld.contains(unsorted));
+            withheld = rows.map(|(row, _)| row..row + 1).collect();
+        }
         let mut state = lock(&self.state);
+        (state.order, state.deletes) = (order.map(Arc::new), deletes);
         state.unchecked.clear();
         for rows in withheld {
             state.hidden.insert(rows.clone());
             state.settle(rows);
         }
+    }
+
+    pub(crate) fn order(&self) -> Option<Arc<Order>> {
+        lock(&self.state).order.clone()
+    }
+
+    pub(crate) fn leading_deletes(&self) -> u64 {
+        lock(&self.state).deletes
     }
 
     /// Hides the settled rows, unless the sink expects to see them again. Returns the hidden rows.
@@ -233,13 +256,24 @@ impl Acknowledged {
         end - hidden.map(|rows| rows.end - rows.start).sum::<u64>()
     }
 
+    /// Returns the positions that the settled rows have in the unsorted batch.
+    pub(crate) fn settled(&self) -> RangeSet<u64> {
+        let state = lock(&self.state);
+        let Some(order) = &state.order else {
+            return state.settled.clone();
+        };
+        let rows = (0..).zip(order.positions());
+        let settled = rows.filter(|(row, _)| state.settled.contains(row));
+        settled.map(|(_, row)| row..row + 1).collect()
+    }
+
     /// Returns the settled rows of `segments`, which are none unless they are the current batch.
     pub(super) fn of(&self, segments: &[Segment]) -> RangeSet<u64> {
-        let state = lock(&self.state);
         let is_current =
             |batch: &BatchKey| batch.follows_segments && batch.segments == identify(segments);
-        if state.batch.as_ref().is_some_and(is_current) {
-            state.settled.clone()
+        let is_current = lock(&self.state).batch.as_ref().is_some_and(is_current);
+        if is_current {
+            self.settled()
         } else {
             RangeSet::new()
         }
@@ -263,7 +297,7 @@ mod tests {
     fn rows_that_a_rollback_would_lose_are_not_settled() {
         for (guarantee, rows) in [(Guarantee::Transactional, 0), (Guarantee::Convergent, 1)] {
             let acknowledged = Acknowledged::new(guarantee);
-            acknowledged.begin(&batch(&[1]), 10);
+            acknowledged.begin(&batch(&[1]), 10, true);
             acknowledged.delivered(0..1);
             assert_eq!(acknowledged.settled_rows(), rows);
         }
@@ -272,22 +306,22 @@ mod tests {
     #[test]
     fn a_deferred_batch_keeps_its_visible_rows_when_it_grows() {
         let acknowledged = Acknowledged::default();
-        acknowledged.begin(&batch(&[1, 2]), 20);
-        acknowledged.withhold([0..2, 12..13].into());
+        acknowledged.begin(&batch(&[1, 2]), 20, true);
+        acknowledged.decide([0..2, 12..13].into(), None, 0);
         acknowledged.set_pulled();
         acknowledged.delivered(2..15);
         assert!(acknowledged.end_attempt(true));
         // An attempt that fails before it reaches the sink changes nothing.
         assert!(!acknowledged.end_attempt(false));
 
-        acknowledged.begin(&batch(&[1, 3, 2]), 30);
+        acknowledged.begin(&batch(&[1, 3, 2]), 30, true);
         assert_eq!(acknowledged.unchecked(), RangeSet::from_iter(Some(10..20)));
         assert_eq!(acknowledged.hide_settled(), [0..2, 22..23].into());
         assert_eq!(acknowledged.first_unsettled(), 8);
         acknowledged.unpin();
         assert_eq!(acknowledged.hide_settled(), [0..10, 20..25].into());
 
-        acknowledged.begin(&batch(&[3, 4]), 20);
+        acknowledged.begin(&batch(&[3, 4]), 20, true);
         assert_eq!(acknowledged.settled_rows(), 0);
     }
 }

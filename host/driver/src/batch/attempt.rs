@@ -14,9 +14,17 @@ use super::{Acknowledged, BatchReader, Loaded, Part, Placed, Prepare};
 use crate::mutex::lock;
 use crate::piece_size::PieceSize;
 
-/// The chunks that an event sink has pulled, each with its position, until the ledger has confirmed
-/// them. `None` once they have exceeded their memory, as with a sink that acknowledges nothing.
-pub(crate) type PulledChunks = Arc<Mutex<Option<VecDeque<(u64, Arc<Chunk>)>>>>;
+type Chunks = VecDeque<(u64, Arc<Chunk>)>;
+
+/// The chunks that an event sink has pulled, until the ledger has confirmed them.
+#[derive(Clone)]
+pub(crate) struct PulledChunks {
+    /// The position of the first row that no earlier attempt has settled.
+    pub(crate) start: u64,
+    /// Each chunk with its position. `None` once they have exceeded their memory, as with a sink that
+    /// acknowledges nothing.
+    pub(crate) chunks: Arc<Mutex<Option<Chunks>>>,
+}
 
 /// The state of an attempt that keeps its progress.
 #[derive(Default)]
@@ -35,21 +43,18 @@ pub(super) struct Attempt {
 
 impl BatchReader {
     /// Makes this reader the one that the sink gets, so that the rows it settles are remembered.
-    /// `rows` is the size of the batch before it was compared with the ledger.
-    pub(crate) fn begin_attempt(&mut self, rows: u64) {
-        self.prepare.acknowledged.begin(&self.key, self.info.rows);
+    /// `compared` is the size of the batch before it was compared with the ledger, if it was.
+    pub(crate) fn begin_attempt(&mut self, compared: Option<u64>) {
+        // A leased sink's batch is sorted as a whole, so its rows move when it grows.
+        let may_grow = !self.prepare.mode.is_leased();
+        (self.prepare.acknowledged).begin(&self.key, self.info.rows, may_grow);
         self.is_tracked = true;
-        if !self.resync_of.is_empty() {
-            self.attempt.unchanged = rows.saturating_sub(self.info.rows);
-        }
+        self.attempt.unchanged = compared.unwrap_or(0).saturating_sub(self.info.rows);
     }
 
+    #[cfg(test)]
     pub(crate) fn acknowledged(&self) -> Acknowledged {
         self.prepare.acknowledged.clone()
-    }
-
-    pub(crate) fn piece_size(&self) -> MutexGuard<'_, PieceSize> {
-        self.prepare.piece_size()
     }
 
     /// Removes the rows that the sink need not get again. Returns whether there were any.
@@ -69,17 +74,27 @@ impl BatchReader {
         !hidden.is_empty()
     }
 
-    /// Prepares the attempt of an event sink whose checkpoint the host stores. Returns whether any
-    /// rows are hidden.
-    pub(crate) fn resume_events(&mut self) -> bool {
-        let has_meter = self.piece_size().traffic().is_some();
-        self.attempt.limits_pulls = has_meter && !self.prepare.sink_tracks_progress;
-        self.hide_settled()
+    /// Makes each pull of an event sink a piece, unless the sink cannot repeat much anyway.
+    pub(crate) fn limit_pulls(&mut self) {
+        let has_meter = self.prepare.piece_size().traffic().is_some();
+        self.attempt.limits_pulls = has_meter && !self.prepare.mode.tracks_progress();
+    }
+
+    /// Returns how many rows the sink gets from the first `rows` rows of the whole batch.
+    pub(crate) fn visible_before(&self, rows: u64) -> u64 {
+        let visible = |placed: &Placed| {
+            let start = placed.origin + placed.range.start;
+            rows.saturating_sub(start).min(placed.rows())
+        };
+        self.parts.iter().map(visible).sum()
     }
 
     /// Keeps the chunks that the sink pulls from now on.
     pub(crate) fn keep_pulled(&mut self) -> PulledChunks {
-        let pulled = Arc::new(Mutex::new(Some(VecDeque::new())));
+        let pulled = PulledChunks {
+            start: self.prepare.acknowledged.first_unsettled(),
+            chunks: Arc::new(Mutex::new(Some(VecDeque::new()))),
+        };
         self.attempt.pulled.insert(pulled).clone()
     }
 
@@ -121,7 +136,7 @@ impl BatchReader {
             return u64::MAX;
         }
         let last = std::mem::take(&mut self.attempt.last_pull);
-        let mut size = self.piece_size();
+        let mut size = self.prepare.piece_size();
         if self.prepare.acknowledged.first_unsettled() < last.end {
             size.outrun();
         } else if !last.is_empty() {
@@ -136,7 +151,7 @@ impl BatchReader {
         let Some(pulled) = &self.attempt.pulled else {
             return;
         };
-        let mut pulled = lock(pulled);
+        let mut pulled = lock(&pulled.chunks);
         let Some(chunks) = &mut *pulled else {
             return;
         };
@@ -148,7 +163,8 @@ impl BatchReader {
         }
     }
 
-    /// Reads up to `max_rows` rows into memory, and returns their positions with them.
+    /// Reads up to `max_rows` rows into memory, and returns their positions with them. Stops before a
+    /// row of an earlier view, because a sink gets one view after another.
     pub(crate) async fn take(
         &mut self,
         max_rows: u64,
@@ -162,7 +178,12 @@ impl BatchReader {
                 break;
             };
             room = room.saturating_sub(chunk.byte_len());
+            let view = chunk.view;
             chunks.push(chunk);
+            let next = self.parts.get(self.part_at(self.position));
+            if next.is_some_and(|placed| placed.part.view() < view) {
+                break;
+            }
         }
         Ok((first..self.position, chunks))
     }
@@ -182,7 +203,7 @@ impl BatchReader {
             is_tracked: false,
             attempt: Attempt::default(),
             parts: parts.map(|part| Placed::new(part, None)).collect(),
-            deletes: 0,
+            is_netted: self.is_netted,
             position: 0,
             resync_of: self.resync_of.clone(),
             resync_origin: None,

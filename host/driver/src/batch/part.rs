@@ -19,11 +19,10 @@ pub(super) enum Part {
         view: u32,
         rows: usize,
     },
-    /// The rows of `part` for which `is_kept` is true.
-    Filtered {
+    /// The rows of `part` with the indexes `rows`, in that order.
+    Selected {
         part: Box<Part>,
-        is_kept: Vec<bool>,
-        rows: usize,
+        rows: Arc<[u32]>,
     },
     /// Changes with their previous rows.
     Paired {
@@ -48,15 +47,17 @@ impl Part {
         }
     }
 
-    pub(super) fn filtered(self, is_kept: Vec<bool>) -> Self {
-        match is_kept.iter().filter(|is_kept| **is_kept).count() {
-            rows if rows == self.rows() => self,
-            rows => Self::Filtered {
-                part: Box::new(self),
-                is_kept,
-                rows,
-            },
+    pub(super) fn filtered(self, is_kept: &[bool]) -> Self {
+        let kept = (0..).zip(is_kept).filter(|(_, is_kept)| **is_kept);
+        match kept.map(|(row, _)| row).collect::<Arc<[u32]>>() {
+            rows if rows.len() == self.rows() => self,
+            rows => self.selected(rows),
         }
+    }
+
+    pub(super) fn selected(self, rows: Arc<[u32]>) -> Self {
+        let part = Box::new(self);
+        Self::Selected { part, rows }
     }
 
     pub(super) fn is_streamed(&self) -> bool {
@@ -67,16 +68,15 @@ impl Part {
         match self {
             Self::Memory(chunk) => chunk.view,
             Self::Spilled { view, .. } | Self::Paired { view, .. } => *view,
-            Self::Filtered { part, .. } | Self::Snapshot(part) => part.view(),
+            Self::Selected { part, .. } | Self::Snapshot(part) => part.view(),
         }
     }
 
     pub(super) fn rows(&self) -> usize {
         match self {
             Self::Memory(chunk) => chunk.rows(),
-            Self::Spilled { rows, .. }
-            | Self::Filtered { rows, .. }
-            | Self::Paired { rows, .. } => *rows,
+            Self::Spilled { rows, .. } | Self::Paired { rows, .. } => *rows,
+            Self::Selected { rows, .. } => rows.len(),
             Self::Snapshot(part) => part.rows(),
         }
     }
@@ -119,7 +119,10 @@ pub(super) fn load(part: &Part, spill: &Spill) -> Result<Arc<Chunk>, PullError> 
         Part::Spilled { id, .. } => spill
             .read(*id)
             .map_err(|e| PullError::SourceLost(e.to_string())),
-        Part::Filtered { part, is_kept, .. } => Ok(filtered(&*load(part, spill)?, is_kept)),
+        Part::Selected { part, rows } => {
+            let rows = rows.iter().map(|row| *row as usize);
+            Ok(select(&*load(part, spill)?, rows))
+        }
         Part::Paired {
             pairs, positions, ..
         } => {
@@ -130,13 +133,11 @@ pub(super) fn load(part: &Part, spill: &Spill) -> Result<Arc<Chunk>, PullError> 
     }
 }
 
-/// Copies the rows of `chunk` for which `is_kept` is true.
-pub(crate) fn filtered(chunk: &Chunk, is_kept: &[bool]) -> Arc<Chunk> {
-    let mut kept = chunk.empty_like();
-    for row in (0..chunk.rows()).filter(|row| is_kept[*row]) {
-        kept.push_from(chunk, row);
-    }
-    Arc::new(kept)
+/// Copies some `rows` of `chunk`.
+pub(crate) fn select(chunk: &Chunk, rows: impl Iterator<Item = usize>) -> Arc<Chunk> {
+    let mut selected = chunk.empty_like();
+    rows.for_each(|row| selected.push_from(chunk, row));
+    Arc::new(selected)
 }
 
 /// Concatenates row ranges into one chunk. Text columns are allocated up front to avoid copying

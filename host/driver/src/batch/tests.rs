@@ -89,8 +89,8 @@ fn reader(letters: Arc<RejectedIds>) -> BatchReader {
         acknowledged: Acknowledged::default(),
         memory: usize::MAX,
         pairs_rows: false,
-        shares_target: false,
-        sink_tracks_progress: false,
+        mode: DeliveryMode::Convergent,
+        envelope: Envelope::Upsert,
         piece_size: Arc::new(Mutex::new(PieceSize::new(None))),
         progress: Arc::default(),
     };
@@ -152,7 +152,7 @@ fn a_retry_gets_the_unsettled_rows_at_consecutive_positions() {
     let attempt = || {
         let mut reader = reader(letters.clone());
         reader.prepare.acknowledged = first.acknowledged();
-        reader.begin_attempt(0);
+        reader.begin_attempt(None);
         reader.hide_settled();
         let chunks = std::iter::from_fn(|| reader.next(1 << 20).unwrap());
         let ids = |(_, chunk): (_, Arc<Chunk>)| {

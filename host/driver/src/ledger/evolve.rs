@@ -34,7 +34,7 @@ impl Ledger {
         };
         let views = views.iter().zip(0..);
         views
-            .filter(|(view, _)| self.sends_events && has_added(view))
+            .filter(|(view, _)| self.mode.sends_events() && has_added(view))
             .map(|(_, index)| index)
             .collect()
     }
@@ -74,7 +74,7 @@ impl Ledger {
         // If the ledger does not match the checkpoint, treat all ledger entries as uncommitted.
         let committed = write.info.committed.filter(|_| plan.mode == Mode::Append);
         let (latest, committed) = (self.log.manifest.latest, committed.unwrap_or(0));
-        let is_compared = plan.resync_of.contains(&index) || (is_whole && self.sends_events);
+        let is_compared = plan.resync_of.contains(&index) || (is_whole && self.mode.sends_events());
         let may_respell =
             is_compared && self.compares_keys_by_meaning() && !plan.selections.contains_key(&index);
         let mut rows = ViewRows {

@@ -6,7 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use mz_sink_protocol::chunk::Chunk;
-use mz_sink_protocol::ledger::{Layout, RowCodec, Run, RunBuilder, State, Table, Version};
+use mz_sink_protocol::delivery::PieceOutcome;
+use mz_sink_protocol::ledger::{Layout, RowCodec, Run, RunBuilder, Table, Version};
 use mz_sink_protocol::types::{Op, View};
 
 use super::{Error, Ledger};
@@ -16,9 +17,6 @@ const MAX_RUNS: usize = 32;
 
 /// The unconfirmed runs of one piece, by view name.
 pub(crate) struct Marks(BTreeMap<String, Run>);
-
-/// The keys that the sink has rejected in one piece, by view name.
-pub(crate) type RejectedKeys = BTreeMap<String, BTreeSet<Vec<u8>>>;
 
 impl Ledger {
     /// Returns the table of `view`, unless its keys are those of other columns.
@@ -46,7 +44,7 @@ impl Ledger {
     ) -> Result<Marks, Error> {
         let tables = self.log.manifest.tables.values();
         if tables.map(|table| table.runs.len()).max() > Some(MAX_RUNS) {
-            self.log.compact(0).await?;
+            self.log.compact(None).await?;
         }
         let (mut marks, mut key) = (BTreeMap::new(), Vec::new());
         for (view, index) in views.iter().zip(0..) {
@@ -54,12 +52,24 @@ impl Ledger {
                 continue;
             }
             let (mut codec, mut builder) = (self.codec(view), RunBuilder::default());
-            for chunk in chunks.iter().filter(|chunk| chunk.view == index) {
-                for row in 0..chunk.rows() {
-                    codec.key(chunk, row, &mut key);
-                    let time = self.log.manifest.next_sequence();
-                    builder.push(&key, Version::new(time, codec.version(chunk, row).state));
-                }
+            let chunks = chunks.iter().filter(|chunk| chunk.view == index);
+            let rows = chunks.flat_map(|chunk| (0..chunk.rows()).map(move |row| (&**chunk, row)));
+            let mut rows = Vec::from_iter(rows);
+            // A repair of an unshared target also deletes keys that the sink never put. They get no
+            // entry, which would let a resync delete them again.
+            if self.pending.is_none() {
+                let mut found = self.histories(view, &rows).await?.into_iter();
+                rows.retain(|(chunk, row)| {
+                    let is_own = found
+                        .next()
+                        .is_some_and(|(_, key)| key.entries.may_be_present());
+                    is_own || chunk.op(*row) == Op::Put
+                });
+            }
+            for (chunk, row) in rows {
+                codec.key(chunk, row, &mut key);
+                let time = self.log.manifest.next_sequence();
+                builder.push(&key, Version::new(time, codec.version(chunk, row).state));
             }
             if builder.bytes() > 0 {
                 let pages = builder.finish(self.log.manifest.seed);
@@ -75,64 +85,65 @@ impl Ledger {
         Ok(Marks(marks))
     }
 
-    /// Returns the keys that the sink has rejected since the last call.
-    pub(crate) fn take_rejected(&self) -> RejectedKeys {
-        let mut rejected = RejectedKeys::new();
-        if let Some(rejections) = &self.rejections {
-            for name in self.log.manifest.tables.keys() {
-                let keys = rejections.take(name).into_iter().map(|(key, _)| key);
-                rejected.insert(name.clone(), keys.collect());
-            }
-        }
-        rejected
-    }
-
-    /// Returns the key of a piece that consists of one put for a shared target. If such a piece fails
-    /// for good, the target has refused that very row, perhaps because another writer has its key.
-    pub(crate) fn only_put(&self, views: &[View], chunks: &[Arc<Chunk>]) -> Option<RejectedKeys> {
-        let [chunk] = chunks else { return None };
-        (self.shares_target && chunk.rows() == 1 && chunk.op(0) == Op::Put).then(|| {
-            let (view, mut key) = (&views[chunk.view as usize], Vec::new());
-            self.codec(view).key(chunk, 0, &mut key);
-            [(view.name.clone(), [key].into())].into()
-        })
-    }
-
-    /// Records the outcome of a piece in memory. Unless the piece `is_delivered`, its keys stay in
-    /// doubt.
+    /// Records the `outcome` of a piece in memory.
     pub(crate) async fn settle(
         &mut self,
         Marks(marks): Marks,
-        mut rejected: RejectedKeys,
-        is_delivered: bool,
+        outcome: PieceOutcome,
     ) -> Result<(), Error> {
-        for (name, mut mark) in marks {
+        let is_delivered = outcome == PieceOutcome::Delivered;
+        for (name, mark) in marks {
             let Some(mut table) = self.log.manifest.tables.get(&name).cloned() else {
                 continue;
             };
             table.runs.retain(|run| *run != mark);
-            mark.confirmed = is_delivered;
-            let keys = Vec::from_iter(rejected.remove(&name).unwrap_or_default());
-            if !keys.is_empty() {
-                let mut earlier = None;
-                if self.shares_target {
-                    earlier = Some(self.log.look_up(&table.runs, &keys).await?);
-                }
-                let marks = [mark];
-                let settled = self.log.merge(&marks, None, |key, versions| {
-                    let Ok(index) = keys.binary_search_by(|other| other[..].cmp(key)) else {
-                        return Ok(true);
-                    };
-                    versions[0].state = State::Rejected;
-                    // A rejected put does not make the key the sink's own.
-                    Ok((earlier.as_ref()).is_none_or(|earlier| earlier[index].may_be_present()))
-                });
-                mark = settled.await?;
-                self.log.retire(&marks);
+            let rejected = self.rejections.iter().flat_map(|all| all.take(&name));
+            let rejected = BTreeSet::from_iter(rejected.map(|(key, _)| key));
+            if is_delivered && rejected.is_empty() {
+                let mut mark = mark;
+                mark.confirmed = true;
+                table.runs.push(mark);
+                self.log.manifest.tables.insert(name, table);
+                continue;
             }
-            table.runs.extend((mark.entries > 0).then_some(mark));
-            self.log.manifest.tables.insert(name, table);
+            let (mut settled, mut rejected_rows) = (RunBuilder::default(), RunBuilder::default());
+            let is_shared = self.mode.shares_target();
+            for page in mark.pages.clone() {
+                let (keys, versions) = self.log.entries(page).await?;
+                let runs = if is_shared { &table.runs[..] } else { &[] };
+                let earlier = self.log.look_up(runs, &keys).await?;
+                for ((key, sent), earlier) in keys.iter().zip(versions).zip(earlier) {
+                    let is_own = !is_shared || earlier.may_be_present();
+                    let is_rejected = rejected.contains(key);
+                    if let Some(state) = outcome.state(sent.state, is_rejected, is_own) {
+                        settled.push(key, Version::new(sent.time, state));
+                    }
+                    // In a failed piece, the rejection may be that of an earlier change of the key.
+                    if is_rejected && is_delivered {
+                        rejected_rows.push(key, sent);
+                    }
+                }
+            }
+            if settled.bytes() > 0 {
+                table
+                    .runs
+                    .push(self.log.stage_confirmed(&mut settled).await?);
+            }
+            self.log.manifest.tables.insert(name.clone(), table);
+            self.log.retire(&[mark]);
+            self.add_rejected(&name, &mut rejected_rows).await?;
         }
         Ok(())
+    }
+
+    /// Stores the outcome of the last piece, unless the batch's commit is about to do that. `error` is
+    /// what has ended the pieces early.
+    pub(crate) async fn end_pieces(&mut self, progress: (u64, u64), error: Option<&Error>) {
+        let stored = match error {
+            None if self.pending.is_none() => self.log.publish_and_collect(true).await,
+            Some(Error::Sink(_)) => self.store_progress(progress).await,
+            _ => Ok(()),
+        };
+        stored.unwrap_or_else(|error| self.abandon_progress(&error));
     }
 }

@@ -3,34 +3,38 @@
 //! Runs have no stored index. A lookup finds a key's page by binary search over the first keys of
 //! the run's pages, and caches those keys.
 
-use mz_sink_protocol::ledger::{Corrupt, Run, State, Version, reduce};
+use mz_sink_protocol::chunk::Chunk;
+use mz_sink_protocol::delivery::History;
+use mz_sink_protocol::ledger::{Corrupt, Entries, Run, Version};
+use mz_sink_protocol::types::View;
 
-use super::Error;
 use super::log::Log;
+use super::{Error, Ledger};
 
-/// The entries of one key as they are stored. The flag is true if the entry's run is confirmed.
-#[derive(Clone, Default)]
-pub(super) struct Entries(pub(super) Vec<(Version, bool)>);
-
-impl Entries {
-    /// Returns the entry that describes the key in the target, if there is one.
-    pub(super) fn newest(&self) -> Option<Version> {
-        let interpret = |(version, is_confirmed): &(Version, bool)| {
-            if *is_confirmed {
-                *version
-            } else {
-                version.unconfirmed()
-            }
+impl Ledger {
+    /// Returns for each of `rows` the entry that would record it, and the history of its key.
+    pub(crate) async fn histories(
+        &mut self,
+        view: &View,
+        rows: &[(&Chunk, usize)],
+    ) -> Result<Vec<(Version, History)>, Error> {
+        let mut codec = self.codec(view);
+        let encode = |&(chunk, row): &(&Chunk, usize)| {
+            let mut key = Vec::new();
+            codec.key(chunk, row, &mut key);
+            (key, codec.version(chunk, row))
         };
-        let mut versions = self.0.iter().map(interpret).collect();
-        reduce(&mut versions, None);
-        versions.pop()
-    }
-
-    /// Whether the sink may have put the key, and has not deleted it since.
-    pub(super) fn may_be_present(&self) -> bool {
-        self.newest()
-            .is_some_and(|version| version.state != State::Deleted)
+        let (keys, versions): (Vec<_>, Vec<_>) = rows.iter().map(encode).unzip();
+        let runs = self.table(view).map(|table| table.runs.clone());
+        let entries = self.log.look_up(&runs.unwrap_or_default(), &keys).await?;
+        let runs = self.log.manifest.rejected.get(&view.name).cloned();
+        let rejected = self.log.look_up(&runs.unwrap_or_default(), &keys).await?;
+        let histories = entries.into_iter().zip(rejected);
+        let histories = histories.map(|(entries, rejected)| History {
+            entries,
+            rejection: rejected.newest(),
+        });
+        Ok(versions.into_iter().zip(histories).collect())
     }
 }
 
@@ -43,7 +47,7 @@ impl Log {
         keys: &[Vec<u8>],
     ) -> Result<Vec<Entries>, Error> {
         let mut found = vec![Entries::default(); keys.len()];
-        if keys.is_empty() {
+        if keys.is_empty() || runs.is_empty() {
             return Ok(found);
         }
         self.flush().await?;
@@ -77,6 +81,18 @@ impl Log {
         Ok(found)
     }
 
+    /// Returns the keys of a page, and their entries.
+    pub(super) async fn entries(&mut self, id: u64) -> Result<(Vec<Vec<u8>>, Vec<Version>), Error> {
+        self.flush().await?;
+        let (mut page, mut key) = (self.page(id).await?, Vec::new());
+        let (mut keys, mut versions) = (Vec::new(), Vec::new());
+        while let Some(version) = page.next(&mut key)? {
+            keys.push(key.clone());
+            versions.push(version);
+        }
+        Ok((keys, versions))
+    }
+
     /// Returns the only page in `start..end` that can have `key`.
     async fn page_of(&mut self, key: &[u8], mut start: u64, mut end: u64) -> Result<u64, Error> {
         while end - start > 1 {
@@ -103,6 +119,8 @@ impl Log {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
+    use mz_sink_protocol::ledger::State;
+
     use super::*;
     use crate::ledger::MemoryLedger;
     use crate::ledger::log::Sorter;

@@ -1,9 +1,9 @@
-//! Updates the [ledger](mz_sink_protocol::ledger), the record of delivered rows, before and after each
-//! of the sink's writes. Internal to the host; not a stable API.
+//! Stores the [ledger](mz_sink_protocol::ledger), the record of delivered rows. The module `delivery`
+//! updates it before and after each of the sink's writes. Internal to the host; not a stable API.
 //!
 //! ```text
-//!   fence ──> record the batch ──> read the checkpoint again ──> sink.write ──> confirm, merge
-//!             (a resync compares here)
+//!   take over ──> record the batch ──> (the sink writes) ──> confirm, merge
+//!                 (a resync compares here)
 //! ```
 //!
 //! Rows are confirmed earlier if the host stores the sink's checkpoint: see `leased` for a leased
@@ -31,30 +31,25 @@ mod scan;
 mod spool;
 mod store;
 mod tee;
-mod withhold;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use mz_sink_protocol::batch::{Failure, SinkError};
-use mz_sink_protocol::ledger::{
-    self, Corrupt, LedgerBug, Manifest, Mode, Plan, Report, Status, Table, has_ledger_bug,
-};
+use mz_sink_protocol::delivery::DeliveryMode;
+use mz_sink_protocol::ledger::{self, Corrupt, Manifest, Mode, Plan, Report, Status, Table};
 use mz_sink_protocol::owner::Stamp;
+use mz_sink_protocol::recovery::{Keyword, SinkSpec};
 use mz_sink_protocol::session::{SessionConfig, Write};
-use mz_sink_protocol::types::{Envelope, Guarantee};
-use tracing::Instrument as _;
+use mz_sink_protocol::types::Envelope;
 
 pub use memory::MemoryLedger;
 pub use options::{LedgerOptions, ReadDeadLetters};
 pub(crate) use spool::is_spooled;
 pub use store::{LedgerStore, StoreError, StoreFuture, StoredManifest, Update};
 pub(crate) use tee::Tee;
-pub(crate) use withhold::withhold_all_deletes;
 
-use crate::batch::Prepare;
-use crate::pieces;
-use crate::sink::Sink;
+use crate::batch::{BatchReader, PulledChunks};
 use log::Log;
 use pending::Pending;
 use rejections::Rejections;
@@ -93,6 +88,22 @@ impl From<Corrupt> for Error {
     }
 }
 
+/// What a writer does after a ledger error.
+pub(crate) enum Recovery {
+    Retry,
+    /// Retries, unless the checkpoint shows that another worker has taken over.
+    RetryIfOwner,
+    Report(Report),
+    /// Calls [`Ledger::give_up`] first.
+    ClearAndReport(Report),
+}
+
+/// Sees the rows that a sink pulls during a write, so that the ledger can record them meanwhile.
+pub(crate) enum Follower {
+    Tee(Tee),
+    Acknowledgements(PulledChunks),
+}
+
 pub(crate) struct Ledger {
     log: Log,
     /// Whether the ledger matches the checkpoint, but its stamp does not yet name this sink as the
@@ -107,17 +118,12 @@ pub(crate) struct Ledger {
     dead_letters: ReadDeadLetters,
     pub(crate) sink_id: String,
     envelope: Envelope,
-    sends_events: bool,
-    /// Whether the sink is written in pieces.
-    is_leased: bool,
-    /// Whether other writers have rows in the target.
-    shares_target: bool,
+    mode: DeliveryMode,
     /// Whether the stored ledger marked the target as shared when the sink was last opened.
     pub(crate) was_shared: bool,
     /// Identifies the target of a leased sink.
     leased_target: Option<String>,
     pairs_rows: bool,
-    is_transactional: bool,
     memory: usize,
     spill: u64,
     pending: Option<Pending>,
@@ -130,7 +136,8 @@ impl Ledger {
     pub(crate) fn new(
         options: LedgerOptions,
         config: &SessionConfig,
-        pairs_rows: bool,
+        spec: &SinkSpec,
+        mode: DeliveryMode,
         seed: u64,
     ) -> Self {
         let mut log = Log::new(options.store, seed, options.max_bytes);
@@ -144,13 +151,10 @@ impl Ledger {
             dead_letters: options.dead_letters,
             sink_id: config.sink_id.clone(),
             envelope: config.envelope,
-            sends_events: config.guarantee == Guarantee::AtLeastOnce,
-            pairs_rows,
-            is_leased: false,
-            shares_target: false,
+            mode,
+            pairs_rows: spec.declares(Keyword::PreviousRows),
             was_shared: false,
-            leased_target: None,
-            is_transactional: config.guarantee == Guarantee::Transactional,
+            leased_target: spec.settings().schema.leased_target().map(str::to_owned),
             memory: config.memory_bytes,
             spill: config.spill_bytes,
             pending: None,
@@ -182,12 +186,8 @@ impl Ledger {
 
     /// Compares the ledger with the checkpoint of a sink that was just opened. This changes
     /// nothing, so a standby does not disturb the active worker.
-    pub(crate) async fn inspect(
-        &mut self,
-        sink: &mut impl Sink,
-        stored: &mut Option<String>,
-    ) -> Result<Status, SinkError> {
-        self.observe(stored.as_deref()).await;
+    pub(crate) async fn inspect(&mut self, stored: Option<&str>) -> Result<Status, SinkError> {
+        self.observe(stored).await;
         if self.pending.is_none() {
             // Force a reload, because an operator's command may have updated the ledger meanwhile.
             self.log.release();
@@ -195,17 +195,6 @@ impl Ledger {
         if let Some(why) = &self.unavailable {
             return Ok(Status::Unavailable(why.clone()));
         }
-        let status = self.compare(stored.as_deref()).await?;
-        if status != Status::Mismatched || stored.is_some() {
-            return Ok(status);
-        }
-        // Read the checkpoint again: another worker may have started and written the ledger since
-        // it was read.
-        *stored = sink.checkpoint().await?;
-        self.compare(stored.as_deref()).await
-    }
-
-    async fn compare(&mut self, stored: Option<&str>) -> Result<Status, SinkError> {
         let tag = stored.and_then(ledger::tag);
         self.inspected_tag.clone_from(&tag);
         let manifest = match self.log.store.load().await {
@@ -247,135 +236,27 @@ impl Ledger {
         }
     }
 
-    /// Records a batch in the ledger, and then writes it to the sink. Returns the sink's result, or
-    /// a [`Report`] if a ledger error prevented the write.
-    pub(crate) async fn write(
-        &mut self,
-        sink: &mut impl Sink,
-        prepare: &Prepare,
-        write: &Write,
-        plan: &Plan,
-        report: impl FnOnce(Report),
-    ) -> Result<Result<(), SinkError>, Report> {
-        // Without the box, the futures of callers would exceed the compiler's default depth limit.
-        match Box::pin(self.try_write(sink, prepare, write, plan, report)).await {
-            Ok(()) => Ok(Ok(())),
-            Err(Error::Sink(error)) => Ok(Err(error)),
-            Err(error) => self.recover(sink, write, plan, error).await,
-        }
+    /// Whether the sink's rows are marked piece by piece, and not as a whole batch.
+    pub(crate) fn marks_pieces(&self) -> bool {
+        self.mode.is_leased() && self.envelope == Envelope::Upsert
     }
 
-    async fn try_write(
+    /// Whether this writer has taken over the ledger.
+    pub(crate) fn is_owned(&self) -> bool {
+        self.log.is_fenced_in()
+    }
+
+    /// Loads the manifest for [`Self::take_over`].
+    pub(crate) async fn load(&mut self) -> Result<Option<StoredManifest>, StoreError> {
+        self.log.store.load().await
+    }
+
+    /// Fences earlier workers. The caller must have found its checkpoint still stored after the
+    /// manifest was `loaded`.
+    pub(crate) async fn take_over(
         &mut self,
-        sink: &mut impl Sink,
-        prepare: &Prepare,
-        write: &Write,
-        plan: &Plan,
-        report: impl FnOnce(Report),
+        loaded: Result<Option<StoredManifest>, StoreError>,
     ) -> Result<(), Error> {
-        if self.unavailable.is_some() {
-            return Err(Error::Outdated("the ledger is no longer maintained"));
-        }
-        let expected = write.expected.as_deref();
-        let kept = self
-            .pending
-            .take()
-            .filter(|pending| pending.plan.tag == plan.tag);
-        let pending = match kept {
-            Some(pending) => self.extend(pending, prepare, write, plan).await?,
-            None => {
-                let tag = expected.and_then(ledger::tag);
-                self.fence(sink, expected).await?;
-                if !write.info.snapshot_of.is_empty() {
-                    // A new comparison with the ledger can give the batch other rows.
-                    prepare.acknowledged.reset();
-                    self.rejections = None;
-                }
-                let recorded = self.record(prepare, write, plan, tag);
-                recorded.instrument(tracing::debug_span!("ledger")).await?
-            }
-        };
-        let plan = &pending.plan.clone();
-        let rejections = self
-            .rejections
-            .take()
-            .filter(|rejections| rejections.tag == plan.tag);
-        let rejections = self.rejections.insert(rejections.unwrap_or_else(|| {
-            // Dead letters of a resync replace earlier ones only with the upsert envelope. With the
-            // diff envelope, each one is a separate change.
-            Arc::new(Rejections {
-                tag: plan.tag.clone(),
-                resync_of: plan.resync_of.clone(),
-                are_repeated: self.envelope == Envelope::Upsert,
-                log: prepare.dead_letters.clone(),
-                keys: Default::default(),
-            })
-        }));
-        let prepare = Prepare {
-            dead_letters: rejections.clone(),
-            ..prepare.clone()
-        };
-        let pending = self.pending.insert(pending);
-        let (reader, prepared) = pending.batch(&prepare, write)?;
-        let (is_teed, resends_until) = (!pending.teed.is_empty(), pending.resends_until);
-        report(prepared);
-        let mut reader = reader.for_target()?;
-        reader.begin_attempt(write.info.rows);
-        let resumes_events = self.sends_events && sink.checks_checkpoint_first();
-        if self.is_leased || resumes_events {
-            self.withhold(&mut reader, write, resends_until).await?;
-        }
-
-        self.check_ownership(sink, expected).await?;
-        if self.is_leased {
-            let written = pieces::write(sink, reader, Some(self), write);
-            return written.instrument(tracing::info_span!("write")).await;
-        }
-        let hides_rows = resumes_events && reader.resume_events();
-        if is_teed && !hides_rows {
-            let (expected, next) = (write.expected.clone(), write.next.clone());
-            let writing = |rows| sink.write(rows, expected, next);
-            return Ok(self.tee(reader, write, writing).await?);
-        }
-        if let Some(pending) = self.pending.as_ref().filter(|_| is_teed) {
-            // The sink will not pull every row of the snapshot, so the ledger reads it separately.
-            let whole = pending.batch(&prepare, write)?.0;
-            self.tee(whole, write, tee::drain).await?;
-        }
-        if resumes_events && self.envelope == Envelope::Upsert {
-            return Ok(self.write_events(sink, reader, &prepare, write).await?);
-        }
-        let written = sink.write(Box::new(reader), write.expected.clone(), write.next.clone());
-        Ok(written.instrument(tracing::info_span!("write")).await?)
-    }
-
-    /// Fails if another worker has replaced the checkpoint. Call this before every batch with rows,
-    /// even if the ledger does not record the batch. A successor may have its own ledger, and
-    /// assumes that older workers send no rows that they read after it took over.
-    pub(crate) async fn check_ownership(
-        &mut self,
-        sink: &mut impl Sink,
-        expected: Option<&str>,
-    ) -> Result<(), SinkError> {
-        let is_checked = self.is_transactional || sink.checks_checkpoint_first();
-        let skips = has_ledger_bug(LedgerBug::NoSecondRead) || has_ledger_bug(LedgerBug::NoFence);
-        if is_checked || skips {
-            return Ok(());
-        }
-        check_checkpoint(sink, expected).await
-    }
-
-    /// Takes over the ledger from any earlier worker. Fails if this worker no longer owns the
-    /// checkpoint, or if a newer worker updates the ledger concurrently.
-    async fn fence(&mut self, sink: &mut impl Sink, expected: Option<&str>) -> Result<(), Error> {
-        let is_unchecked = has_ledger_bug(LedgerBug::NoFence);
-        if self.log.is_fenced_in() && !is_unchecked {
-            return Ok(());
-        }
-        let loaded = self.log.store.load().await;
-        if !is_unchecked {
-            check_checkpoint(sink, expected).await?;
-        }
         if loaded == Err(StoreError::Corrupt) {
             self.log.store.remove().await?;
             return self.log.fence(None).await;
@@ -383,80 +264,64 @@ impl Ledger {
         self.log.fence(loaded?).await
     }
 
-    /// Maps a ledger error, which occurred before the batch could commit, to a retry, a restart or a
-    /// failure.
-    async fn recover(
-        &mut self,
-        sink: &mut impl Sink,
+    /// Attaches a follower to the `rows` of the pending batch, if it needs one.
+    pub(crate) fn attach(
+        &self,
+        rows: &mut BatchReader,
         write: &Write,
-        plan: &Plan,
-        error: Error,
-    ) -> Result<Result<(), SinkError>, Report> {
+        keeps_progress: bool,
+    ) -> Option<Follower> {
+        if !self.pending.as_ref()?.teed.is_empty() {
+            return Some(Follower::Tee(self.tee(rows, write)));
+        }
+        let confirms = keeps_progress && self.mode.sends_events();
+        (confirms && self.envelope == Envelope::Upsert)
+            .then(|| Follower::Acknowledgements(rows.keep_pulled()))
+    }
+
+    /// Forgets the pending batch after `error`, and decides how to continue.
+    pub(crate) fn recover(&mut self, plan: &Plan, error: Error) -> Recovery {
         self.pending = None;
         let message = error.to_string();
         // An event sink, or a sink with a shared target, needs its ledger to recover when the
         // view's history has a gap. Such a sink fails instead of dropping the ledger.
-        let must_keep = self.shares_target || (self.sends_events && plan.mode == Mode::Append);
-        let (clears, report) = match error {
-            Error::Displaced => {
-                let checked = check_checkpoint(sink, write.expected.as_deref()).await;
-                return Ok(checked.and(Err(retryable(message))));
-            }
-            Error::Sink(error) => return Ok(Err(error)),
-            Error::Store(StoreError::Transient(_)) => {
-                self.log.release();
-                return Ok(Err(retryable(message)));
-            }
-            Error::Spill(why) => (false, Report::SpillFailed(why)),
-            Error::Outdated(_) => (false, Report::Restart(message)),
+        let must_keep =
+            self.mode.shares_target() || (self.mode.sends_events() && plan.mode == Mode::Append);
+        let recovery = match error {
+            Error::Displaced => return Recovery::RetryIfOwner,
+            Error::Sink(_) | Error::Store(StoreError::Transient(_)) => Recovery::Retry,
+            Error::Spill(why) => Recovery::Report(Report::SpillFailed(why)),
+            Error::Outdated(_) => Recovery::Report(Report::Restart(message)),
             Error::CannotResync(_) if must_keep => {
                 let advice =
                     "To continue by resending every row instead, run `mz-wasm-sink resnapshot`";
-                (false, Report::Failed(format!("{message}. {advice}")))
+                Recovery::Report(Report::Failed(format!("{message}. {advice}")))
             }
             Error::Store(StoreError::Corrupt) | Error::CannotResync(_) => {
-                (true, Report::Restart(message))
+                return Recovery::ClearAndReport(Report::Restart(message));
             }
-            _ if must_keep => (false, Report::Failed(message)),
+            _ if must_keep => Recovery::Report(Report::Failed(message)),
             _ => {
                 self.unavailable = Some(message.clone());
-                (true, Report::Restart(message))
+                return Recovery::ClearAndReport(Report::Restart(message));
             }
         };
-        if clears {
-            self.clear(sink, write.expected.as_deref()).await;
-        }
         self.log.release();
-        Err(report)
+        recovery
     }
 
-    /// Empties the ledger, unless a newer worker has taken it over. In that case, pages that seem
-    /// lost may just have been merged by that worker. Errors are ignored: if clearing fails, the
-    /// error that prompted it occurs again.
-    async fn clear(&mut self, sink: &mut impl Sink, expected: Option<&str>) {
-        if self.fence(sink, expected).await.is_ok()
-            && let Err(Error::Store(StoreError::Corrupt)) = self.log.clear(|_| false).await
+    /// Releases the ledger, and first empties it if this writer `is_owner`. Errors are ignored: if
+    /// clearing fails, the error that prompted it occurs again.
+    pub(crate) async fn give_up(&mut self, is_owner: bool) {
+        if is_owner && let Err(Error::Store(StoreError::Corrupt)) = self.log.clear(|_| false).await
         {
             drop(self.log.store.remove().await);
         }
+        self.log.release();
     }
 }
 
-/// Fails with a conflict if a checkpoint other than `expected` is stored. A missing checkpoint
-/// passes: it does not indicate a successor, and a sink that never stores one must keep working.
-pub(crate) async fn check_checkpoint(
-    sink: &mut impl Sink,
-    expected: Option<&str>,
-) -> Result<(), SinkError> {
-    let found = sink.checkpoint().await?;
-    if found.is_none() || found.as_deref() == expected {
-        Ok(())
-    } else {
-        Err(SinkError::Conflict(found))
-    }
-}
-
-fn retryable(message: String) -> SinkError {
+pub(crate) fn retryable(message: String) -> SinkError {
     SinkError::Retryable(Failure {
         code: "ledger".into(),
         message,

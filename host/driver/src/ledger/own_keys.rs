@@ -3,10 +3,9 @@
 
 use std::collections::HashSet;
 
-use mz_sink_protocol::evolution::SchemaPolicy;
 use mz_sink_protocol::ledger::{Mode, Plan, State, Table, Version};
 use mz_sink_protocol::session::Write;
-use mz_sink_protocol::types::{Envelope, View};
+use mz_sink_protocol::types::View;
 
 use super::scan::Scan;
 use super::{Error, Ledger};
@@ -15,13 +14,6 @@ use crate::disk::blocking;
 const NO_LEDGER: &str = "the ledger is missing or outdated";
 
 impl Ledger {
-    pub(crate) fn for_target(mut self, policy: &SchemaPolicy, is_leased: bool) -> Self {
-        self.is_leased = is_leased && self.envelope == Envelope::Upsert;
-        self.shares_target = policy.shares_target();
-        self.leased_target = policy.leased_target().map(str::to_owned);
-        self
-    }
-
     /// Whether rows may have been written or deleted without this ledger's knowledge.
     pub(super) fn is_outdated(&self, write: &Write, plan: &Plan) -> bool {
         let manifest = &self.log.manifest;
@@ -40,13 +32,13 @@ impl Ledger {
         plan: &Plan,
         is_outdated: bool,
     ) -> Result<bool, Error> {
-        if self.shares_target && is_outdated {
+        if self.mode.shares_target() && is_outdated {
             self.log.manifest.tables.clear();
         }
         let mut has_rewritten = self.migrate(&write.views).await?;
         let snapshots = write.info.snapshot_of.iter();
         let snapshots = snapshots.filter(|view| !plan.resync_of.contains(view));
-        let is_shared = self.shares_target && plan.mode != Mode::Rebuild;
+        let is_shared = self.mode.shares_target() && plan.mode != Mode::Rebuild;
         for index in snapshots.filter(|_| is_shared) {
             let view = &write.views[*index as usize];
             if is_outdated {
@@ -58,7 +50,7 @@ impl Ledger {
             }
             has_rewritten = true;
         }
-        self.log.manifest.is_shared = self.shares_target;
+        self.log.manifest.is_shared = self.mode.shares_target();
         // Store the new pages immediately: the manifest already lists them, so a failed batch must
         // not discard them.
         self.log.flush().await?;
@@ -154,7 +146,12 @@ impl Ledger {
     /// Warns that deleted rows may remain in a shared target, for each snapshot that is written
     /// without the ledger.
     pub(crate) fn warn_of_unrecorded_snapshots(&self, write: &Write) {
-        for index in write.info.snapshot_of.iter().filter(|_| self.shares_target) {
+        for index in write
+            .info
+            .snapshot_of
+            .iter()
+            .filter(|_| self.mode.shares_target())
+        {
             self.warn_of_leftovers(&write.views[*index as usize], NO_LEDGER);
         }
     }

@@ -3,13 +3,16 @@
 use std::collections::BTreeMap;
 
 use mz_sink_protocol::batch::BatchInfo;
+use mz_sink_protocol::delivery::Pass;
 use mz_sink_protocol::ledger::{Mode, Plan, Report, Run, State, Table, Version};
 use mz_sink_protocol::release::STREAMED;
 use mz_sink_protocol::session::Write;
-use mz_sink_protocol::types::{Envelope, Frontier, Timestamp};
+use mz_sink_protocol::types::{Envelope, Frontier};
+use tracing::Instrument as _;
 
 use super::compare::sort_memory;
 use super::log::Sorter;
+use super::rejections::Rejections;
 use super::spool::Spool;
 use super::{Error, Ledger};
 use crate::batch::{BatchReader, Prepare};
@@ -18,13 +21,13 @@ use crate::batch::{BatchReader, Prepare};
 pub(super) struct Pending {
     /// The session's plan, in which the snapshots of a continued load are resyncs.
     pub(super) plan: Plan,
+    /// The views whose snapshots continue an interrupted load. The sink still sees them as snapshots.
+    pub(super) continued: Vec<u32>,
     pub(super) upper: Frontier,
-    /// The timestamp up to which an earlier worker may have delivered the batch's changes.
-    pub(super) resends_until: Option<Timestamp>,
-    /// Whether the batch has the diff envelope.
-    pub(super) counts_rows: bool,
-    /// Whether the sink gets only the last change of each key.
-    pub(super) net: bool,
+    /// Whether an earlier worker may have delivered some of the batch's changes.
+    pub(super) is_repeated: bool,
+    /// Whether an earlier worker has delivered some rows of the batch's snapshots or resyncs.
+    pub(super) is_interrupted: bool,
     /// The runs that confirm the rows which an event sink has acknowledged so far.
     pub(super) confirmations: Vec<Run>,
     /// The runs that the batch has added to the manifest. They are unconfirmed until it commits.
@@ -43,6 +46,14 @@ pub(super) struct Pending {
 }
 
 impl Pending {
+    /// Returns the views that the sink sees as resyncs.
+    fn resync_of(&self) -> Vec<u32> {
+        let views = self.plan.resync_of.iter().copied();
+        views
+            .filter(|view| !self.continued.contains(view))
+            .collect()
+    }
+
     /// Builds the batch that the sink receives, and a report of the batch's size. For a resynced
     /// view, the batch has only the differences from the ledger instead of the snapshot.
     pub(super) fn batch(
@@ -74,20 +85,24 @@ impl Pending {
             bytes,
             ..write.info.clone()
         };
-        info.snapshot_of.retain(|view| !is_replaced(view));
+        info.snapshot_of
+            .retain(|view| !is_replaced(view) || self.continued.contains(view));
         if info.snapshot_of.len() < write.info.snapshot_of.len() {
             info.lower = info.committed.unwrap_or(info.lower);
         }
+        // The ledger decides by a key's state, which says nothing about its intermediate changes.
+        let nets = prepare.mode.shares_target() || (prepare.mode.is_leased() && self.is_repeated);
         let mut reader = prepare.batch(&Write {
             info,
             views: write.views.clone(),
             segments,
-            net: write.net || self.net,
+            net: write.net || nets,
             expected: None,
             next: String::new(),
         })?;
-        reader.replace_snapshots(is_replaced, plan.resync_of.clone());
-        if self.counts_rows && !plan.resync_of.is_empty() {
+        reader.replace_snapshots(is_replaced);
+        reader.resync_of = self.resync_of();
+        if prepare.envelope == Envelope::Diff && !plan.resync_of.is_empty() {
             // The resync repeats changes that were in flight. Take their origin from the previous
             // checkpoint, so that their idempotency keys stay the same.
             reader.resync_origin.clone_from(&write.expected);
@@ -102,6 +117,86 @@ impl Pending {
 }
 
 impl Ledger {
+    /// Returns whether an earlier attempt has recorded the batch of `plan`. Forgets any other batch.
+    pub(crate) fn resume(&mut self, plan: &Plan) -> Result<bool, Error> {
+        if self.unavailable.is_some() {
+            return Err(Error::Outdated("the ledger is no longer maintained"));
+        }
+        self.pending.take_if(|pending| pending.plan.tag != plan.tag);
+        Ok(self.pending.is_some())
+    }
+
+    /// Records what is new in a batch since [`Self::resume`], and begins an attempt at its rows.
+    pub(crate) async fn record_write(
+        &mut self,
+        prepare: &Prepare,
+        write: &Write,
+        plan: &Plan,
+    ) -> Result<(BatchReader, Report), Error> {
+        let pending = if let Some(earlier) = self.pending.take() {
+            self.extend(earlier, prepare, write, plan).await?
+        } else {
+            if !write.info.snapshot_of.is_empty() {
+                // A new comparison with the ledger can give the batch other rows.
+                prepare.acknowledged.reset();
+                self.rejections = None;
+            }
+            let recorded = self.record(prepare, write, plan);
+            let pending = recorded.instrument(tracing::debug_span!("ledger")).await?;
+            self.drop_superseded_marks(write, &pending).await?;
+            pending
+        };
+        if self
+            .rejections
+            .as_ref()
+            .is_none_or(|old| old.tag != plan.tag)
+        {
+            self.rejections = Some(Rejections::new(&plan.tag, pending.resync_of(), prepare));
+        }
+        let prepare = self.watching(prepare);
+        let pending = self.pending.insert(pending);
+        let (mut rows, report) = pending.batch(&prepare, write)?;
+        rows.begin_attempt((!pending.plan.resync_of.is_empty()).then_some(write.info.rows));
+        Ok((rows, report))
+    }
+
+    /// Returns how the rows of `view` in the pending batch relate to those of earlier workers.
+    pub(crate) fn pass(&self, write: &Write, view: u32) -> Pass {
+        let since = if self.marks_pieces() {
+            self.log.manifest.batch_start
+        } else {
+            write.info.committed
+        };
+        let (since, is_whole) = (since.unwrap_or(0), write.info.snapshot_of.contains(&view));
+        match &self.pending {
+            Some(pending) if is_whole && pending.is_interrupted => Pass::Continued { since },
+            Some(pending) if !is_whole && pending.is_repeated => Pass::Repeated { since },
+            _ => Pass::First,
+        }
+    }
+
+    /// Whether the pending batch's snapshots continue an interrupted load.
+    pub(crate) fn continues_load(&self) -> bool {
+        (self.pending.as_ref()).is_some_and(|pending| !pending.continued.is_empty())
+    }
+
+    /// Whether the pending batch has rows that come from a comparison with the ledger.
+    pub(crate) fn adds_rows(&self) -> bool {
+        (self.pending.as_ref()).is_some_and(|pending| !pending.spool.segments.is_empty())
+    }
+
+    /// Returns all rows of the pending batch, if it has snapshots that are recorded only as they are
+    /// pulled.
+    pub(crate) fn unrecorded_snapshots(
+        &self,
+        prepare: &Prepare,
+        write: &Write,
+    ) -> Result<Option<BatchReader>, Error> {
+        let pending = self.pending.iter().find(|pending| !pending.teed.is_empty());
+        let rows = pending.map(|pending| Ok(pending.batch(prepare, write)?.0));
+        rows.transpose()
+    }
+
     /// Records that the batch is committed, and merges runs if that is due.
     pub(super) async fn confirm(&mut self, pending: Pending) -> Result<(), Error> {
         let collects = pending.has_selections
@@ -141,6 +236,7 @@ impl Ledger {
         self.log.manifest.tags = vec![pending.plan.tag];
         (self.log.manifest.load, self.log.manifest.progress) = (None, None);
         self.log.retire(&pending.confirmations);
+        self.log.forget_rejected();
         // Use a durable update if the ledger may have new tables, because losing them would force a
         // rebuild. Otherwise the update only confirms the batch, and losing it only leaves keys in
         // doubt.
@@ -149,6 +245,6 @@ impl Ledger {
         } else {
             self.log.publish(listed, false).await?;
         }
-        self.log.compact(pending.upper).await
+        self.log.compact(Some(pending.upper)).await
     }
 }

@@ -6,17 +6,16 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use mz_sink_protocol::batch::SinkError;
-use mz_sink_protocol::ledger::{Layout, Plan, RunBuilder, Table};
+use mz_sink_protocol::ledger::{Layout, Plan, Run, RunBuilder};
 use mz_sink_protocol::session::Write;
-use tokio::sync::Notify;
+use mz_sink_protocol::types::Envelope;
+use tokio::sync::oneshot;
 use tokio::time::timeout;
-use tracing::Instrument as _;
 
+use super::pending::Pending;
 use super::{Error, Ledger};
-use crate::batch::{BatchReader, Prepare, PulledChunks};
+use crate::batch::{Prepare, PulledChunks};
 use crate::mutex::lock;
-use crate::sink::Sink;
 
 /// How often acknowledged rows are confirmed. A faster write commits before the first time.
 const INTERVAL: Duration = Duration::from_millis(20);
@@ -27,39 +26,100 @@ impl Ledger {
         self.inspected_load.clone()
     }
 
-    /// Returns `plan` with its snapshots turned into resyncs, if they continue an interrupted load.
-    pub(super) fn continuation(&self, write: &Write, plan: &Plan) -> Option<Plan> {
+    /// Returns the views whose snapshots continue an interrupted load.
+    pub(super) fn continued_views(&self, write: &Write, plan: &Plan) -> Vec<u32> {
         let manifest = &self.log.manifest;
+        let Some((load, earlier)) = plan.load.as_ref().zip(manifest.load.as_ref()) else {
+            return Vec::new();
+        };
+        if load.id == earlier.id && !load.continues(earlier) {
+            tracing::warn!(
+                sink_id = %self.sink_id,
+                "the interrupted snapshot starts again, because the component, its settings or its \
+                 views have changed"
+            );
+        }
         let has_table = |index: &u32| {
             let view = &write.views[*index as usize];
             let layout = Layout::of(view, self.envelope);
             self.table(view).is_some_and(|table| table.layout == layout)
         };
         // A receiver of events ignores those that are older than the ones it has.
-        let is_newer = !self.sends_events || write.info.upper > manifest.latest;
+        let is_newer = !self.mode.sends_events() || write.info.upper > manifest.latest;
         let snapshots = write.info.snapshot_of.iter();
         let snapshots = snapshots.filter(|view| !plan.resync_of.contains(view));
-        let continues = plan.load.is_some()
-            && plan.load == manifest.load
-            && is_newer
-            && snapshots.clone().all(has_table);
-        let mut continued = continues.then(|| plan.clone())?;
-        continued.resync_of.extend(snapshots);
-        Some(continued)
+        let continues = load.continues(earlier) && is_newer && snapshots.clone().all(has_table);
+        snapshots.copied().filter(|_| continues).collect()
+    }
+
+    /// Removes the marks of earlier workers that newer entries make redundant, so that a batch which
+    /// takes many runs is not recorded once for each. A merge with the new marks would do that too,
+    /// but would hide which rows are delivered.
+    pub(super) async fn drop_superseded_marks(
+        &mut self,
+        write: &Write,
+        pending: &Pending,
+    ) -> Result<(), Error> {
+        let may_repeat = pending.is_repeated || !write.info.snapshot_of.is_empty();
+        if !may_repeat || pending.marks.is_empty() || self.envelope == Envelope::Diff {
+            return Ok(());
+        }
+        let mut dropped = Vec::new();
+        for view in write.views.iter() {
+            let Some(mut runs) = self.table(view).map(|table| table.runs.clone()) else {
+                continue;
+            };
+            let is_old_mark = |run: &&Run| !run.confirmed && !pending.marks.contains(run);
+            let count = dropped.len();
+            for mark in Vec::from_iter(runs.iter().filter(is_old_mark).cloned()) {
+                let others = Vec::from_iter(runs.iter().filter(|run| **run != mark).cloned());
+                if self.is_superseded(&mark, &others).await? {
+                    runs = others;
+                    dropped.push(mark);
+                }
+            }
+            if dropped.len() > count {
+                let (mut confirmed, marks): (Vec<_>, Vec<_>) =
+                    runs.into_iter().partition(|run| run.confirmed);
+                dropped.extend(self.log.merge_due(&mut confirmed).await?);
+                if let Some(table) = self.log.manifest.tables.get_mut(&view.name) {
+                    table.runs = [confirmed, marks].concat();
+                }
+            }
+        }
+        if dropped.is_empty() {
+            return Ok(());
+        }
+        self.log.retire(&dropped);
+        self.log.publish(0, false).await
+    }
+
+    async fn is_superseded(&mut self, mark: &Run, others: &[Run]) -> Result<bool, Error> {
+        for page in mark.pages.clone() {
+            let (keys, versions) = self.log.entries(page).await?;
+            let found = self.log.look_up(others, &keys).await?;
+            if !(found.iter().zip(versions)).all(|(entries, mark)| entries.supersede(mark)) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     /// Records in memory that the tables describe the target for the pending batch's snapshots.
     pub(crate) fn begin_load(&mut self) {
-        let load = self.pending.as_ref().map(|pending| &pending.plan.load);
-        self.log.manifest.load = load.cloned().flatten();
+        if let Some(pending) = &self.pending {
+            self.log.manifest.load.clone_from(&pending.plan.load);
+        }
     }
 
     pub(super) fn set_progress(&mut self, progress: (u64, u64)) {
-        self.log.manifest.progress = Some(progress).filter(|(done, _)| *done > 0);
+        if self.pending.is_some() {
+            self.log.manifest.progress = Some(progress).filter(|(done, _)| *done > 0);
+        }
     }
 
     /// Stores the confirmations so far, with the batch's `progress`.
-    pub(crate) async fn store_progress(&mut self, progress: (u64, u64)) -> Result<(), Error> {
+    pub(super) async fn store_progress(&mut self, progress: (u64, u64)) -> Result<(), Error> {
         if !self.log.is_fenced_in() {
             return Err(Error::Displaced);
         }
@@ -81,51 +141,33 @@ impl Ledger {
         }
     }
 
-    /// Writes an event sink's batch, and confirms its rows as the sink acknowledges them.
-    pub(super) async fn write_events(
+    /// Confirms the `pulled` rows as an event sink acknowledges them, until its write has `ended`. The
+    /// commit confirms those of a successful write.
+    pub(crate) async fn confirm_acknowledged(
         &mut self,
-        sink: &mut impl Sink,
-        mut reader: BatchReader,
-        prepare: &Prepare,
+        pulled: PulledChunks,
         write: &Write,
-    ) -> Result<(), SinkError> {
-        let (pulled, ended) = (reader.keep_pulled(), Notify::new());
-        let requests = || prepare.piece_size().traffic().map(|sent| sent.requests);
-        let requests_before = requests();
-        let has_succeeded = std::sync::OnceLock::new();
-        let writing = async {
-            let written = sink.write(Box::new(reader), write.expected.clone(), write.next.clone());
-            let written = written.instrument(tracing::info_span!("write")).await;
-            has_succeeded.get_or_init(|| written.is_ok());
-            ended.notify_one();
-            written
-        };
-        let mut position = prepare.acknowledged.first_unsettled();
-        let confirming = async {
-            loop {
-                let is_last = timeout(INTERVAL, ended.notified()).await.is_ok();
-                // A sink that ignores its first snapshot acknowledges rows without sending them.
-                // Confirming those rows would turn the rest into a resync, which the sink sends.
-                let is_ignoring = write.info.committed.is_none()
-                    && requests_before.is_some()
-                    && requests() == requests_before;
-                if has_succeeded.get() != Some(&true) && !is_ignoring {
-                    // Read the progress first, so that it counts no row that stays unconfirmed.
-                    let progress = prepare.progress.delivery().unwrap_or_default();
-                    let rows = position..prepare.acknowledged.first_unsettled();
-                    position = self.confirm_rows(write, progress, &pulled, rows).await?;
-                }
-                if is_last {
-                    return Ok::<_, Error>(());
-                }
+        prepare: &Prepare,
+        mut ended: oneshot::Receiver<bool>,
+    ) {
+        let mut position = pulled.start;
+        loop {
+            let ended = timeout(INTERVAL, &mut ended).await;
+            if ended == Ok(Ok(true)) {
+                return;
             }
-        };
-        let (written, confirmed) = tokio::join!(biased; writing, confirming);
-        confirmed.unwrap_or_else(|error| self.abandon_progress(&error));
-        written
+            // Read the progress first, so that it counts no row that stays unconfirmed.
+            let progress = prepare.progress.delivery().unwrap_or_default();
+            let rows = position..prepare.acknowledged.first_unsettled();
+            match self.confirm_rows(write, progress, &pulled, rows).await {
+                Ok(_) if ended.is_ok() => return,
+                Ok(next) => position = next,
+                Err(error) => return self.abandon_progress(&error),
+            }
+        }
     }
 
-    /// Confirms the `pulled` rows at the positions `rows`, except rejected ones. Returns the position
+    /// Confirms the `pulled` rows at the positions `rows`, and records rejected ones. Returns the position
     /// after the last row that it has handled.
     async fn confirm_rows(
         &mut self,
@@ -135,7 +177,7 @@ impl Ledger {
         mut rows: std::ops::Range<u64>,
     ) -> Result<u64, Error> {
         let chunks = {
-            let mut pulled = lock(pulled);
+            let mut pulled = lock(&pulled.chunks);
             let Some(pulled) = pulled.as_mut().filter(|_| !rows.is_empty()) else {
                 return Ok(rows.start);
             };
@@ -143,27 +185,30 @@ impl Ledger {
             pulled.retain(|(first, chunk)| first + chunk.rows() as u64 > rows.end);
             chunks
         };
-        let (mut builders, mut key) = (BTreeMap::<_, RunBuilder>::new(), Vec::new());
+        let (mut builders, mut key) = (BTreeMap::<_, [RunBuilder; 2]>::new(), Vec::new());
         for (first, chunk) in chunks {
             let view = &write.views[chunk.view as usize];
             let end = rows.end.min(first + chunk.rows() as u64);
             if !(first..end).contains(&rows.start) {
                 continue;
             }
-            let (mut codec, builder) = (self.codec(view), builders.entry(&view.name).or_default());
+            let mut codec = self.codec(view);
+            let [delivered, rejected] = builders.entry(&view.name).or_default();
             for row in (rows.start - first) as usize..(end - first) as usize {
                 codec.key(&chunk, row, &mut key);
                 let version = codec.version(&chunk, row);
                 let rejections = self.rejections.as_ref();
-                if !rejections.is_some_and(|all| all.contains(&view.name, &key, version.time)) {
-                    builder.push(&key, version);
+                if rejections.is_some_and(|all| all.contains(&view.name, &key, version.time)) {
+                    rejected.push(&key, version);
+                } else {
+                    delivered.push(&key, version);
                 }
             }
             rows.start = end;
         }
-        builders.retain(|_, builder| builder.bytes() > 0);
-        for (name, builder) in &mut builders {
-            self.add_confirmed(name, builder).await?;
+        for (name, [delivered, rejected]) in &mut builders {
+            self.add_confirmed(name, delivered).await?;
+            self.add_rejected(name, rejected).await?;
         }
         if !builders.is_empty() {
             self.begin_load();
@@ -174,31 +219,20 @@ impl Ledger {
 
     /// Adds the entries of `builder` to the table `name` in memory, unless the ledger is full.
     async fn add_confirmed(&mut self, name: &str, builder: &mut RunBuilder) -> Result<(), Error> {
-        let has_room = self.log.has_room(builder.bytes() as u64);
+        let has_room = builder.bytes() > 0 && self.log.has_room(builder.bytes() as u64);
         let table = self.log.manifest.tables.get(name).filter(|_| has_room);
         let (Some(table), Some(pending)) = (table, &mut self.pending) else {
             return Ok(());
         };
         // Only these runs are merged, because a merge would make the batch's marks permanent.
-        let (own, mut others): (Vec<_>, Vec<_>) =
+        let (mut own, mut others): (Vec<_>, Vec<_>) =
             (table.runs.iter().cloned()).partition(|run| pending.confirmations.contains(run));
-        let mut own = Table::new(table.layout.clone(), own);
-        let pages = builder.finish(self.log.manifest.seed);
-        let mut run = self.log.stage(pages).await?;
-        self.log.exempt_from_quota(&run);
-        run.confirmed = true;
-        own.runs.push(run);
-        let mut replaced = Vec::new();
-        while let Some(runs) = own.next_merge() {
-            own.runs.retain(|run| !runs.contains(run));
-            own.runs
-                .push(self.log.merge(&runs, None, |_, _| Ok(true)).await?);
-            replaced.extend(runs);
-        }
+        own.push(self.log.stage_confirmed(builder).await?);
+        let replaced = self.log.merge_due(&mut own).await?;
         let confirmations = &mut pending.confirmations;
-        confirmations.retain(|run| !replaced.contains(run) && !own.runs.contains(run));
-        confirmations.extend(own.runs.iter().cloned());
-        others.extend(own.runs);
+        confirmations.retain(|run| !replaced.contains(run) && !own.contains(run));
+        confirmations.extend(own.iter().cloned());
+        others.extend(own);
         if let Some(table) = self.log.manifest.tables.get_mut(name) {
             table.runs = others;
         }

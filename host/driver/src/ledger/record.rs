@@ -29,8 +29,7 @@ fn rows_of(write: &Write) -> Write {
 }
 
 impl Ledger {
-    /// Durably marks the keys of a batch as in doubt until its commit is confirmed. `committed` is
-    /// the ledger tag of the stored checkpoint.
+    /// Durably marks the keys of a batch as in doubt until its commit is confirmed.
     ///
     /// The future is boxed, because an `async fn` is compiled again in each crate that awaits it.
     pub(super) fn record<'a>(
@@ -38,52 +37,68 @@ impl Ledger {
         prepare: &'a Prepare,
         write: &'a Write,
         plan: &'a Plan,
-        committed: Option<String>,
     ) -> Pin<Box<dyn Future<Output = Result<Pending, Error>> + Send + 'a>> {
         Box::pin(async move {
-            if let Some(continued) = self.continuation(write, plan) {
+            let continued = self.continued_views(write, plan);
+            if !continued.is_empty() {
                 tracing::info!(sink_id = %self.sink_id, "continuing an interrupted snapshot after its delivered rows");
-                self.log.discard_staged();
-                self.log.compact(0).await?;
-                let recorded = self.record_batch(prepare, write, &continued, committed.clone());
-                match recorded.await {
+                match self.record_batch(prepare, write, plan, continued).await {
                     Err(Error::CannotResync(why)) => {
                         tracing::warn!(sink_id = %self.sink_id, "the snapshot starts again, because {why}");
                     }
                     recorded => return recorded,
                 }
             }
-            self.record_batch(prepare, write, plan, committed).await
+            self.record_batch(prepare, write, plan, Vec::new()).await
         })
     }
 
+    /// The snapshots of the `continued` views are compared with the ledger, as in a resync.
     async fn record_batch(
         &mut self,
         prepare: &Prepare,
         write: &Write,
         plan: &Plan,
-        committed: Option<String>,
+        continued: Vec<u32>,
     ) -> Result<Pending, Error> {
+        let (mut plan, committed) = (
+            plan.clone(),
+            write.expected.as_deref().and_then(ledger::tag),
+        );
+        plan.resync_of.extend(&continued);
+        let plan = &plan;
         self.log.discard_staged();
         let is_outdated = self.is_outdated(write, plan);
         self.begin(write, plan, committed.as_deref()).await?;
-        if self.is_leased {
+        if self.marks_pieces() {
             // Start the sequence before the batch's own timestamps raise `latest`.
             self.log.manifest.next_sequence();
         }
         let has_rewritten = self.retain_own_keys(write, plan, is_outdated).await?;
-        let resends_until = self
-            .resends_until(write)
-            .filter(|_| plan.mode == Mode::Append);
+        let (manifest, snapshots) = (&self.log.manifest, &write.info.snapshot_of);
+        let mut changes = write
+            .segments
+            .iter()
+            .filter(|segment| !snapshots.contains(&segment.view));
+        let overlaps =
+            plan.mode == Mode::Append && changes.any(|segment| segment.min <= manifest.latest);
+        let starts_load = snapshots.iter().any(|view| !plan.resync_of.contains(view));
+        let is_interrupted = !starts_load && (manifest.progress.is_some() || !continued.is_empty());
+        if starts_load || !(overlaps || is_interrupted) {
+            self.log.manifest.batch_start = manifest.sequence;
+            self.log.forget_rejected();
+        } else if overlaps && snapshots.is_empty() && self.envelope == Envelope::Diff {
+            // A merge removes the entries that several attempts have recorded.
+            self.log.compact(None).await?;
+        }
         if self.deletes_in_snapshots() {
             self.track_removed_views(write);
         }
         let mut pending = Pending {
             plan: plan.clone(),
-            resends_until,
-            counts_rows: self.envelope == Envelope::Diff,
-            // The ledger decides by a key's state, which says nothing about its intermediate changes.
-            net: self.is_leased && (self.shares_target || resends_until.is_some()),
+            continued,
+            is_repeated: overlaps && self.envelope == Envelope::Upsert,
+            is_interrupted,
             confirmations: Vec::new(),
             upper: write.info.upper,
             marks: Vec::new(),
@@ -121,7 +136,7 @@ impl Ledger {
         let times = write.segments.iter().map(|segment| segment.max);
         let snapshot = (!write.info.snapshot_of.is_empty()).then(|| write.info.upper - 1);
         manifest.latest = times.chain(snapshot).fold(manifest.latest, u64::max);
-        if self.is_leased && plan.mode != Mode::Rebuild {
+        if self.marks_pieces() && plan.mode != Mode::Rebuild {
             // The first piece stores the manifest, together with its own marks.
             self.log.discard_unlisted();
         } else {
@@ -143,14 +158,14 @@ impl Ledger {
             return Ok(earlier);
         }
         let mut added = rows_of(write);
+        added.expected.clone_from(&write.expected);
         added
             .segments
             .retain(|segment| segment.min >= earlier.upper);
-        let committed = write.expected.as_deref().and_then(ledger::tag);
-        let mut pending = self.record(prepare, &added, plan, committed).await?;
+        let mut pending = self.record(prepare, &added, plan).await?;
         pending.marks.extend(earlier.marks);
         pending.confirmations = earlier.confirmations;
-        pending.resends_until = pending.resends_until.max(earlier.resends_until);
+        pending.is_repeated |= earlier.is_repeated;
         Ok(pending)
     }
 
@@ -158,8 +173,8 @@ impl Ledger {
     /// so.
     async fn begin(&mut self, write: &Write, plan: &Plan, tag: Option<&str>) -> Result<(), Error> {
         // A leased sink's entries are not ordered by timestamp.
-        let is_versioned = (!plan.resync_of.is_empty() && !self.is_leased)
-            || (self.sends_events
+        let is_versioned = (!plan.resync_of.is_empty() && !self.marks_pieces())
+            || (self.mode.sends_events()
                 && self.deletes_in_snapshots()
                 && !write.info.snapshot_of.is_empty());
         let keeps_removed = self.deletes_in_snapshots();
@@ -181,7 +196,7 @@ impl Ledger {
             Mode::Append => Ok(()),
             Mode::Reset if continues_load => Ok(()),
             // Keep the tables: `retain_own_keys` moves the entries of every view to time 0.
-            Mode::Reset if self.shares_target => {
+            Mode::Reset if self.mode.shares_target() => {
                 manifest.next_sequence();
                 manifest.latest = 0;
                 Ok(())
@@ -209,8 +224,8 @@ impl Ledger {
     /// Whether a snapshot must include deletes for the rows that have left the view. A receiver of
     /// plain diff events needs none, because it resets its counts with each snapshot.
     fn deletes_in_snapshots(&self) -> bool {
-        self.shares_target
-            || (self.sends_events && (self.envelope == Envelope::Upsert || self.pairs_rows))
+        self.mode.shares_target()
+            || (self.mode.sends_events() && (self.envelope == Envelope::Upsert || self.pairs_rows))
     }
 
     /// Records one view of the batch, and returns its table with the new entries. Returns `None` if
@@ -246,6 +261,7 @@ impl Ledger {
             .clone()
             .filter(|table| table.layout.identifies_rows_of(view));
         let deletes_in_snapshots = self.deletes_in_snapshots();
+        let marks_pieces = self.marks_pieces();
         let has_stale_doubts = self.was_removed_in_flight(write, &view.name);
         let is_swapped = plan.resync_of.contains(&index)
             && self.is_swapped(write, view)
@@ -264,12 +280,12 @@ impl Ledger {
         };
         let (spool, time) = (&mut pending.spool, write.info.upper.saturating_sub(1));
         // A leased sink's rows are marked piece by piece, so only their comparison happens here.
-        let has_pieces = self.is_leased && plan.mode != Mode::Rebuild;
+        let has_pieces = marks_pieces && plan.mode != Mode::Rebuild;
         let (mut table, marks) = if plan.mode == Mode::Rebuild {
             let (mut runs, codec) = (rows.record().await?, rows.codec());
             let mut doubts = rows.sorter();
             // In a shared target, nothing proves that the sink has ever put a rejected key.
-            let rejected = if self.shares_target {
+            let rejected = if self.mode.shares_target() {
                 Version::new(time.saturating_add(1), State::Deleted)
             } else {
                 Version::new(time, State::Rejected)
@@ -277,7 +293,7 @@ impl Ledger {
             if self.envelope == Envelope::Upsert {
                 let letters = blocking(|| (self.dead_letters)()).map_err(Error::DeadLetters)?;
                 let of_view = letters.iter().filter(|letter| letter.view == view.name);
-                if self.shares_target && of_view.clone().next().is_some() {
+                if self.mode.shares_target() && of_view.clone().next().is_some() {
                     tracing::warn!(
                         sink_id = %self.sink_id,
                         view = %view.name,
@@ -291,7 +307,8 @@ impl Ledger {
                     doubts.push(&mut self.log, &key, rejected).await?;
                 }
             }
-            if let Some(sequence) = self.is_leased.then_some(&mut self.log.manifest.sequence) {
+            if marks_pieces {
+                let sequence = &mut self.log.manifest.sequence;
                 *sequence = Some(rejected.time).max(*sequence);
             }
             runs.extend(doubts.finish(&mut self.log).await?);

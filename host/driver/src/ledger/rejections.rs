@@ -4,10 +4,13 @@ use std::collections::BTreeSet;
 use std::io;
 use std::sync::{Arc, Mutex};
 
+use mz_sink_protocol::chunk::Chunk;
 use mz_sink_protocol::dead_letter::{IN_RESYNC, Refused};
-use mz_sink_protocol::ledger::{Layout, RowCodec};
-use mz_sink_protocol::types::{Envelope, Timestamp};
+use mz_sink_protocol::ledger::{Layout, RowCodec, RunBuilder};
+use mz_sink_protocol::types::{Envelope, Timestamp, View};
 
+use super::{Error, Ledger};
+use crate::batch::Prepare;
 use crate::dead_letter::DeadLetters;
 use crate::mutex::lock;
 
@@ -15,15 +18,75 @@ use crate::mutex::lock;
 /// attempts, because a sink may reject each row only once.
 pub(super) struct Rejections {
     pub(super) tag: String,
-    pub(super) resync_of: Vec<u32>,
+    resync_of: Vec<u32>,
     /// Whether every resync resends the rejected rows. If so, a row's new dead letter replaces its
     /// previous one, as in snapshots.
-    pub(super) are_repeated: bool,
-    pub(super) log: Arc<dyn DeadLetters>,
-    pub(super) keys: Mutex<BTreeSet<(String, Vec<u8>, Timestamp)>>,
+    are_repeated: bool,
+    log: Arc<dyn DeadLetters>,
+    keys: Mutex<BTreeSet<(String, Vec<u8>, Timestamp)>>,
+}
+
+impl Ledger {
+    /// Returns a copy of `prepare` whose rejected rows the ledger sees.
+    pub(crate) fn watching(&self, prepare: &Prepare) -> Prepare {
+        let mut prepare = prepare.clone();
+        if let Some(rejections) = &self.rejections {
+            prepare.dead_letters = rejections.clone();
+        }
+        prepare
+    }
+
+    /// Keeps the commit from confirming a row that an earlier worker has made a dead letter.
+    pub(crate) fn keep_rejected(&self, view: &View, chunk: &Chunk, row: usize) {
+        if let Some(rejections) = self.rejections.as_ref().filter(|_| !self.marks_pieces()) {
+            rejections.insert(view, chunk, row);
+        }
+    }
+
+    /// Records in memory the `rows` of the pending batch that the sink has rejected, unless the ledger
+    /// is full. A later worker then does not send them again.
+    pub(super) async fn add_rejected(
+        &mut self,
+        view: &str,
+        rows: &mut RunBuilder,
+    ) -> Result<(), Error> {
+        let bytes = rows.bytes() as u64;
+        if bytes == 0 || self.pending.is_none() || !self.log.has_room(bytes) {
+            return Ok(());
+        }
+        let mut runs = self
+            .log
+            .manifest
+            .rejected
+            .get(view)
+            .cloned()
+            .unwrap_or_default();
+        runs.push(self.log.stage_confirmed(rows).await?);
+        let replaced = self.log.merge_due(&mut runs).await?;
+        self.log.manifest.rejected.insert(view.into(), runs);
+        self.log.retire(&replaced);
+        Ok(())
+    }
 }
 
 impl Rejections {
+    pub(super) fn new(tag: &str, resync_of: Vec<u32>, prepare: &Prepare) -> Arc<Self> {
+        Arc::new(Self {
+            tag: tag.into(),
+            resync_of,
+            // With the diff envelope, each dead letter is a separate change.
+            are_repeated: prepare.envelope == Envelope::Upsert,
+            log: prepare.dead_letters.clone(),
+            keys: Mutex::default(),
+        })
+    }
+
+    fn insert(&self, view: &View, chunk: &Chunk, row: usize) {
+        let mut key = Vec::new();
+        RowCodec::new(view, &Layout::of(view, Envelope::Upsert), 0).key(chunk, row, &mut key);
+        lock(&self.keys).insert((view.name.clone(), key, chunk.timestamps[row]));
+    }
+
     /// Whether the sink has rejected the change of `key` at `time`.
     pub(super) fn contains(&self, view: &str, key: &[u8], time: Timestamp) -> bool {
         let keys = lock(&self.keys);
@@ -48,15 +111,8 @@ impl DeadLetters for Rejections {
         refused: &Refused<'_>,
         server_message: Option<&str>,
     ) -> io::Result<u64> {
-        let Refused {
-            view, chunk, row, ..
-        } = *refused;
-        let mut key = Vec::new();
-        RowCodec::new(view, &Layout::of(view, Envelope::Upsert), 0).key(chunk, row, &mut key);
-        let mut keys = lock(&self.keys);
-        keys.insert((view.name.clone(), key, chunk.timestamps[row]));
-        drop(keys);
-        if !self.resync_of.contains(&chunk.view) {
+        self.insert(refused.view, refused.chunk, refused.row);
+        if !self.resync_of.contains(&refused.chunk.view) {
             return self.log.keep_with_server_message(refused, server_message);
         }
         let marked = Refused {

@@ -19,7 +19,7 @@ impl Ledger {
         // by filling the new columns with NULL. Deletes can then still be sent for those rows.
         let converts = self.pairs_rows || write.info.snapshot_of.is_empty();
         let envelope = self.envelope;
-        let place = if self.shares_target {
+        let place = if self.mode.shares_target() {
             "in the target"
         } else {
             "at the receiver"

@@ -5,6 +5,7 @@
 //! targets derive their ids from the printed key instead, so there a resync must move the row to
 //! its new id.
 
+use mz_sink_protocol::delivery::DeliveryMode;
 use mz_sink_protocol::ledger::{KeyRespeller, Table};
 use mz_sink_protocol::spelling::Spelling;
 use mz_sink_protocol::types::Frontier;
@@ -15,7 +16,7 @@ use super::{Error, Ledger};
 
 impl Ledger {
     pub(super) fn compares_keys_by_meaning(&self) -> bool {
-        self.sends_events || self.is_transactional
+        self.mode.sends_events() || self.mode == DeliveryMode::Transactional
     }
 }
 

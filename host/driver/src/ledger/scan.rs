@@ -3,7 +3,9 @@
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-use mz_sink_protocol::ledger::{Corrupt, PageReader, PageWriter, Run, Version, reduce};
+use mz_sink_protocol::ledger::{
+    Corrupt, PageReader, PageWriter, Run, RunBuilder, Table, Version, reduce,
+};
 use mz_sink_protocol::types::Frontier;
 
 use super::Error;
@@ -125,9 +127,34 @@ impl Log {
         Ok(merged)
     }
 
+    /// Merges some of `runs` until they need no merge, and returns the replaced ones. The caller must
+    /// update the manifest, and then [retire](Self::retire) those.
+    pub(super) async fn merge_due(&mut self, runs: &mut Vec<Run>) -> Result<Vec<Run>, Error> {
+        let mut table = Table::new(Default::default(), runs.clone());
+        let mut replaced = Vec::new();
+        while let Some(due) = table.next_merge() {
+            table.runs.retain(|run| !due.contains(run));
+            table
+                .runs
+                .push(self.merge(&due, None, |_, _| Ok(true)).await?);
+            replaced.extend(due);
+        }
+        *runs = table.runs;
+        Ok(replaced)
+    }
+
+    /// Stages the entries of `builder` as a confirmed run that does not count towards the quota.
+    pub(super) async fn stage_confirmed(&mut self, builder: &mut RunBuilder) -> Result<Run, Error> {
+        let (mut run, mut pages) = (Run::default(), builder.finish(self.manifest.seed));
+        self.append(&mut run, &mut pages).await?;
+        self.exempt_from_quota(&run);
+        run.confirmed = true;
+        Ok(run)
+    }
+
     /// Merges runs until no table needs a merge. Call this only when no pages are staged, because
-    /// it would delete them.
-    pub(super) async fn compact(&mut self, committed: Frontier) -> Result<(), Error> {
+    /// it would delete them. Without a `committed` frontier, deleted keys keep their entries.
+    pub(super) async fn compact(&mut self, committed: Option<Frontier>) -> Result<(), Error> {
         loop {
             // Skip removed views: changes that were in flight at the removal may be undelivered,
             // even if they are below `committed`.
@@ -141,7 +168,7 @@ impl Log {
                 return Ok(());
             };
             let merged = self
-                .merge(&runs, is_whole.then_some(committed), |_, _| Ok(true))
+                .merge(&runs, committed.filter(|_| is_whole), |_, _| Ok(true))
                 .await?;
             if let Some(table) = self.manifest.tables.get_mut(&name) {
                 table.runs.retain(|run| !runs.contains(run));

@@ -8,17 +8,16 @@ use std::future::poll_fn;
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 
-use mz_sink_protocol::batch::{Access, BatchRows, SinkError};
+use mz_sink_protocol::batch::BatchRows as _;
 use mz_sink_protocol::chunk::Chunk;
 use mz_sink_protocol::ledger::{Layout, PageWriter, RowCodec, Run, RunBuilder, Table};
-use mz_sink_protocol::release::CHUNK_BYTES;
 use mz_sink_protocol::session::Write;
-use tracing::Instrument as _;
+use tokio::sync::oneshot;
 
 use super::compare::sort_memory;
 use super::log::Log;
 use super::{Error, Ledger};
-use crate::batch::{BatchReader, lost};
+use crate::batch::BatchReader;
 use crate::mutex::lock;
 
 /// The maximum number of sorted runs that are queued for the ledger store. At this limit, the sink
@@ -26,29 +25,38 @@ use crate::mutex::lock;
 const MAX_BACKLOG: usize = 2;
 
 impl Ledger {
-    /// Passes `reader` to `consume`, and records the pending batch's snapshots as they are pulled.
-    pub(super) async fn tee<F: Future<Output = Result<(), SinkError>>>(
-        &mut self,
-        mut reader: BatchReader,
-        write: &Write,
-        consume: impl FnOnce(Box<dyn BatchRows>) -> F,
-    ) -> Result<(), SinkError> {
-        let (seed, envelope) = (self.log.manifest.seed, self.envelope);
-        let layout = |index: u32| Layout::of(&write.views[index as usize], envelope);
+    /// Makes `reader` pass the pending batch's snapshots to a tee as they are pulled.
+    pub(super) fn tee(&self, reader: &mut BatchReader, write: &Write) -> Tee {
+        let seed = self.log.manifest.seed;
+        let layout = |index: u32| Layout::of(&write.views[index as usize], self.envelope);
         let codec = |index: &u32| {
             let view = &write.views[*index as usize];
             (*index, RowCodec::new(view, &layout(*index), seed))
         };
         let teed = self.pending.iter().flat_map(|pending| &pending.teed);
-        let tee = Tee::new(teed.map(codec).collect(), seed, sort_memory(self.memory));
-        let rows = reader.info().rows;
-        reader.tee = Some(tee.clone());
-        let consuming = consume(Box::new(reader)).instrument(tracing::info_span!("write"));
-        let consuming = async { (consuming.await, tee.finish()) };
-        let ((consumed, pulled), staged) =
-            tokio::join!(biased; consuming, tee.stage(&mut self.log));
+        let tee = Tee(Arc::new(Mutex::new(State {
+            codecs: teed.map(codec).collect(),
+            seed,
+            max_bytes: sort_memory(self.memory),
+            rows: reader.info().rows,
+            ..State::default()
+        })));
+        reader.tee.insert(tee).clone()
+    }
+
+    /// Records the rows that `tee` gets, until their consumer has `ended`, with or without success.
+    pub(crate) async fn record_pulled(
+        &mut self,
+        tee: Tee,
+        write: &Write,
+        ended: oneshot::Receiver<bool>,
+    ) {
+        let layout = |index: u32| Layout::of(&write.views[index as usize], self.envelope);
+        let ending = async { (ended.await == Ok(true), tee.finish()) };
+        let ((has_succeeded, is_complete), staged) =
+            tokio::join!(biased; ending, tee.stage(&mut self.log));
         match (staged, &mut self.pending) {
-            (Ok(mut runs), Some(pending)) if pulled == rows => {
+            (Ok(mut runs), Some(pending)) if is_complete => {
                 for index in std::mem::take(&mut pending.teed) {
                     let table = Table::new(layout(index), runs.remove(&index).unwrap_or_default());
                     let name = write.views[index as usize].name.clone();
@@ -56,7 +64,7 @@ impl Ledger {
                 }
             }
             // The next attempt records the snapshot from its first row.
-            (Ok(_), Some(pending)) if consumed.is_err() && pending.replacements.is_empty() => {
+            (Ok(_), Some(pending)) if !has_succeeded && pending.replacements.is_empty() => {
                 self.log.discard_staged();
             }
             // The snapshot was not fully recorded. If the batch has committed, the ledger is now
@@ -68,17 +76,6 @@ impl Ledger {
                     tracing::warn!(sink_id = %self.sink_id, "the snapshot was not recorded in the ledger: {error}");
                 }
             }
-        }
-        consumed
-    }
-}
-
-/// Pulls all rows, and discards them.
-pub(super) async fn drain(mut rows: Box<dyn BatchRows>) -> Result<(), SinkError> {
-    loop {
-        poll_fn(|context| rows.poll_ready(context, Access::Next(CHUNK_BYTES))).await;
-        if rows.next(CHUNK_BYTES).map_err(lost)?.is_none() {
-            return Ok(());
         }
     }
 }
@@ -93,6 +90,8 @@ struct State {
     max_bytes: usize,
     /// The batch position up to which rows have been recorded.
     position: u64,
+    /// The number of rows in the batch.
+    rows: u64,
     backlog: VecDeque<(u32, PageWriter)>,
     is_finished: bool,
     puller: Option<Waker>,
@@ -134,16 +133,6 @@ impl State {
 pub(crate) struct Tee(Arc<Mutex<State>>);
 
 impl Tee {
-    /// Creates a tee that records only the views in `codecs`.
-    fn new(codecs: BTreeMap<u32, RowCodec>, seed: u64, max_bytes: usize) -> Self {
-        Self(Arc::new(Mutex::new(State {
-            codecs,
-            seed,
-            max_bytes,
-            ..State::default()
-        })))
-    }
-
     /// Returns `Ready` once the backlog has room, so that the sink may pull more rows.
     pub(crate) fn poll_ready(&self, context: &Context<'_>) -> Poll<()> {
         let mut state = lock(&self.0);
@@ -159,12 +148,12 @@ impl Tee {
         lock(&self.0).record(first, chunk);
     }
 
-    /// Ends the recording. Returns how many rows of the batch were pulled.
-    fn finish(&self) -> u64 {
+    /// Ends the recording. Returns whether all rows of the batch were pulled.
+    fn finish(&self) -> bool {
         let mut state = lock(&self.0);
         state.is_finished = true;
         state.seal();
-        state.position
+        state.position == state.rows
     }
 
     /// Stages the recorded runs in `log` until [`Self::finish`] is called, and returns them by view

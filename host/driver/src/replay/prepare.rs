@@ -1,6 +1,7 @@
 //! Lets a sink do the slow work of a repair or replay, such as computing embeddings, before the
 //! worker is paused. `wit/README.md` describes this under `mz:prepares-repairs`.
 
+use mz_sink_protocol::chunk::Chunk;
 use mz_sink_protocol::dead_letter::Entry;
 use mz_sink_protocol::types::Op;
 use mz_sink_replay::Writes;
@@ -8,6 +9,7 @@ use tokio::sync::Mutex;
 
 use super::read::read_all;
 use super::{Job, ReplayFailure};
+use crate::batch::select;
 use crate::budget::BudgetShare;
 use crate::command::{CommandFailure, write};
 use crate::command_rows::Rows;
@@ -42,18 +44,33 @@ pub(super) async fn prepare<S: Sink>(
     let Ok(replayed) = replayed else {
         return Ok(());
     };
-    let chunks = Vec::from_iter(replayed.into_iter().flat_map(|group| group.rows));
-    let info =
-        Writes::new(&opened.stored, &opened.found, &config.component_digest, 0)?.info(&chunks);
-    let mut rows =
-        Rows::new(&opened.admission, info, chunks, config, &opened.views).without_rejections();
-    let puts = (rows.chunks().iter())
-        .map(|chunk| Vec::from_iter((0..chunk.rows()).map(|row| chunk.op(row) == Op::Put)));
-    rows.retain(&Vec::from_iter(puts));
-    if rows.chunks().is_empty() {
+    let puts = |chunk: &Chunk| {
+        select(
+            chunk,
+            (0..chunk.rows()).filter(|row| chunk.op(*row) == Op::Put),
+        )
+    };
+    let chunks = replayed.iter().flat_map(|group| &group.rows);
+    let chunks = Vec::from_iter(
+        chunks
+            .map(|chunk| puts(chunk))
+            .filter(|chunk| chunk.rows() > 0),
+    );
+    if chunks.is_empty() {
         return Ok(());
     }
-    match write(writer.get_mut(), rows, Some(&opened.stored), &opened.stored).await {
+    let info =
+        Writes::new(&opened.stored, &opened.found, &config.component_digest, 0)?.info(&chunks);
+    let mut rows = Rows::new(&opened.admission, info, chunks, config, &opened.views);
+    rows.refusals.are_ignored = true;
+    match write(
+        writer.get_mut(),
+        &rows,
+        Some(&opened.stored),
+        &opened.stored,
+    )
+    .await
+    {
         Ok(()) | Err(CommandFailure::Overtaken) => Ok(()),
         Err(failure) => Err(failure.into()),
     }

@@ -74,9 +74,9 @@ struct Script {
 }
 
 #[derive(Default)]
-struct Block(Vec<TextRow>);
+pub struct Block(pub Vec<TextRow>);
 
-struct BlockRow<'a>(&'a TextRow);
+pub struct BlockRow<'a>(&'a TextRow);
 
 impl Fields for BlockRow<'_> {
     fn len(&self) -> usize {
@@ -114,6 +114,30 @@ fn lost() -> ServerError {
     }
 }
 
+/// Answers a query about `db.s.t`.
+pub fn catalog(sql: &str) -> Table {
+    let row = |values: &[&str]| values.iter().map(|v| Some((*v).to_string())).collect();
+    let rows: Vec<TextRow> = if sql.contains("fully_qualified_names") {
+        vec![row(&["u1", "table", "db", "s", "t"])]
+    } else if sql.contains("mz_columns") {
+        vec![
+            row(&["id", "f", "uint8", "-1"]),
+            row(&["v", "t", "text", "-1"]),
+        ]
+    } else if sql.contains("mz_storage_shards") {
+        vec![row(&["s1"])]
+    } else if sql.contains("retention") {
+        vec![row(&["FOR", "3600000"])]
+    } else if sql.contains("mz_indexes") {
+        vec![vec![None, Some("quickstart".into())]]
+    } else if sql == "SHOW cluster" {
+        vec![row(&["quickstart"])]
+    } else {
+        Vec::new()
+    };
+    Table { rows }
+}
+
 impl Source for Script {
     type Block = Block;
 
@@ -124,26 +148,7 @@ impl Source for Script {
 
     async fn run(&mut self, sql: &str) -> Result<Table, ServerError> {
         self.statements.lock().unwrap().push(sql.into());
-        let row = |values: &[&str]| values.iter().map(|v| Some((*v).to_string())).collect();
-        let rows: Vec<TextRow> = if sql.contains("fully_qualified_names") {
-            vec![row(&["u1", "table", "db", "s", "t"])]
-        } else if sql.contains("mz_columns") {
-            vec![
-                row(&["id", "f", "uint8", "-1"]),
-                row(&["v", "t", "text", "-1"]),
-            ]
-        } else if sql.contains("mz_storage_shards") {
-            vec![row(&["s1"])]
-        } else if sql.contains("retention") {
-            vec![row(&["FOR", "3600000"])]
-        } else if sql.contains("mz_indexes") {
-            vec![vec![None, Some("quickstart".into())]]
-        } else if sql == "SHOW cluster" {
-            vec![row(&["quickstart"])]
-        } else {
-            Vec::new()
-        };
-        Ok(Table { rows })
+        Ok(catalog(sql))
     }
 
     async fn fetch(&mut self, sql: &str) -> Result<(), ServerError> {

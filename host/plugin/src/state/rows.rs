@@ -6,6 +6,7 @@ use mz_sink_protocol::batch::{Access, BatchRows, PullError};
 use mz_sink_protocol::checkpoint::Checkpoint;
 use mz_sink_protocol::chunk::Chunk;
 use mz_sink_protocol::declared::UNEXPECTED_NULL;
+use mz_sink_protocol::delivery::AWAITS_RECORD;
 use mz_sink_protocol::json::RowWriter;
 use sha2::{Digest, Sha256};
 use wasmtime::component::Resource;
@@ -299,7 +300,10 @@ impl State {
             lent.refused.bytes(),
             limits.reject_bytes,
         )?;
-        account.refuse()?;
+        // The dead letter of a key that was already waiting replaces its earlier one.
+        if bytes > 0 || category != AWAITS_RECORD {
+            account.refuse()?;
+        }
         self.clocks.progress();
         Ok(Ok(()))
     }

@@ -46,6 +46,7 @@ impl BatchRows for Parts {
         match message {
             "not there" => return Err(PullError::Limit("no such row".to_owned())),
             "full" => return Err(PullError::NotKept("the log is full".to_owned())),
+            "again" => return Ok(0),
             _ => {}
         }
         let mut refused = self.refused.lock().expect("the rows");
@@ -297,6 +298,20 @@ fn rows_refused_by_a_former_instance_count() {
     let mut second = instance();
     let handle = lend(&mut second, two_rows(), Refusals::default());
     refuse(&mut second, handle, 0, "two").expect_err("a trap");
+}
+
+#[test]
+fn a_key_that_is_waiting_already_does_not_count_again() {
+    let mut state = state(Limits {
+        reject_rows_in_all: 1,
+        ..Limits::default()
+    });
+    for (message, is_allowed) in [("first", true), ("again", true), ("another key", false)] {
+        let handle = batch(lend(&mut state, two_rows(), Refusals::default()));
+        let category = mz_sink_protocol::delivery::AWAITS_RECORD.into();
+        let rejected = changes::HostBatch::reject(&mut state, handle, 0, category, message.into());
+        assert_eq!(ready(rejected).is_ok(), is_allowed, "{message}");
+    }
 }
 
 #[test]

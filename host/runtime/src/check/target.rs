@@ -45,7 +45,7 @@ pub(super) async fn check(
         Ok(_) => sink.sink.0.diagnose().await,
         Err(_) => Ok(Vec::new()),
     };
-    let is_leased = crate::checkpoints::is_leased(&deployment.inspection);
+    let is_leased = deployment.mode.is_leased();
     let other_rows = match &opened {
         Ok(stored) if diagnosed.is_ok() => {
             let (policy, stored) = (&forecast.spec.settings().schema, stored.as_deref());

@@ -14,7 +14,7 @@ use std::task::{Context, Poll};
 
 use mz_sink_config::Config;
 use mz_sink_driver::state::SinkState;
-use mz_sink_driver::{Meter, Sink};
+use mz_sink_driver::{Fence, Meter, Sink};
 use mz_sink_protocol::batch::{Access, BatchInfo, BatchRows, PullError, SinkError};
 use mz_sink_protocol::chunk::Chunk;
 use mz_sink_protocol::dead_letter::{Entry, KEY_VIOLATION, Refused};
@@ -267,10 +267,6 @@ impl<S: Sink> Sink for Tracked<S> {
         result
     }
 
-    fn is_leased(&self) -> bool {
-        self.0.is_leased()
-    }
-
     fn meter(&self) -> Option<Meter> {
         self.0.meter()
     }
@@ -279,8 +275,8 @@ impl<S: Sink> Sink for Tracked<S> {
         self.0.checkpoint().await
     }
 
-    fn checks_checkpoint_first(&self) -> bool {
-        self.0.checks_checkpoint_first()
+    fn fence(&self) -> Fence {
+        self.0.fence()
     }
 
     fn state(&self) -> Option<Arc<dyn SinkState>> {

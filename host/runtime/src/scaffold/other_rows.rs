@@ -6,14 +6,14 @@ use mz_sink_protocol::checkpoint::Checkpoint;
 use mz_sink_protocol::other_rows::{self, OtherRows};
 
 use super::Configured;
-use crate::{Deployment, Failure, checkpoints};
+use crate::{Deployment, Failure};
 
 impl Configured {
     /// Sets `target.other_rows` for a leased sink, unless a flag has set it. A new sink is made to
     /// refuse a target that already has rows. A sink that has run before keeps its behaviour.
     #[doc(hidden)]
     pub async fn protect_other_rows(&mut self, deployment: &Deployment) -> Result<(), Failure> {
-        if !checkpoints::is_leased(&deployment.inspection) || deployment.other_rows().is_some() {
+        if !deployment.mode.is_leased() || deployment.other_rows().is_some() {
             return Ok(());
         }
         let (choice, name) = match stored_checkpoint(deployment).await {

@@ -16,7 +16,7 @@ use mz_sink_replay::{Replayed, wrong_row};
 
 use super::{VerifyRequest, compare_settled, failure, keeps_duplicated_keys};
 use crate::dead_letters::WorkerDeadLetters;
-use crate::{Deployment, Failure, checkpoints, dead_letters};
+use crate::{Deployment, Failure, dead_letters};
 
 /// Converts the differences to dead-letter entries, which [`repair`] replays.
 ///
@@ -118,7 +118,7 @@ pub(super) fn split_deletes(
     deployment: &Deployment,
     wrong: Vec<Entry>,
 ) -> (Vec<Entry>, Vec<Entry>) {
-    let is_deferred = checkpoints::is_leased(&deployment.inspection);
+    let is_deferred = deployment.mode.is_leased();
     wrong
         .into_iter()
         .partition(|entry| !is_deferred || entry.change.op == "put")
@@ -176,6 +176,7 @@ pub(super) async fn write_rows(
         budget,
         dead_letters: letters,
         pause,
+        delivered: None,
         prefetch_sources: session.views.iter().map(|_| deployment.source()).collect(),
     };
     dead_letters::rewrite(deployment, wrong, options, hooks).await

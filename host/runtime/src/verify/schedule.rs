@@ -19,7 +19,7 @@ use super::pacing::ReadPacer;
 use crate::deployment::Deployment;
 use crate::last_failure::now_ms;
 use crate::upstream::UpstreamSlot;
-use crate::{Failure, checkpoints, random_seed};
+use crate::{Failure, random_seed};
 
 /// The number of connections to Materialize that a comparison opens.
 const CONNECTIONS: usize = 2;
@@ -44,7 +44,7 @@ const SPREAD: Duration = Duration::from_secs(600);
 
 /// Returns whether a worker compares its target after each start.
 pub(crate) fn checks_at_start(deployment: &Deployment) -> bool {
-    let by_default = checkpoints::is_leased(&deployment.inspection) && deployment.can_read_back();
+    let by_default = deployment.mode.is_leased() && deployment.can_read_back();
     deployment.config.verify.on_start.unwrap_or(by_default)
 }
 

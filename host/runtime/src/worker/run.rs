@@ -14,11 +14,12 @@ use mz_sink_driver::state::SinkState as _;
 use mz_sink_driver::{DeadLetters as _, Options, Progress, Services, Snapshot, SpillFiles};
 use mz_sink_message::{Message, command};
 use mz_sink_protocol::catalog::{CatalogError, ResolvedObject};
+use mz_sink_protocol::delivery::DeliveryMode;
 use mz_sink_protocol::recovery::SinkSpec;
 use mz_sink_protocol::session::context::PriorRun;
 use mz_sink_protocol::session::{Notice, Outcome, SessionConfig, SessionError};
 use mz_sink_protocol::types::{CLOSED, Frontier, Guarantee};
-use mz_sink_sandbox::{Inspection, Usage};
+use mz_sink_sandbox::Usage;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
@@ -152,8 +153,7 @@ impl Run<'_> {
     fn notice_handler(&self) -> Box<dyn FnMut(&Notice) + Send> {
         let deployment = self.deployment;
         let sink_id = deployment.config.sink_id.clone();
-        let is_unverifiable =
-            checkpoints::is_leased(&deployment.inspection) && !deployment.can_read_back();
+        let is_unverifiable = deployment.mode.is_leased() && !deployment.can_read_back();
         let mut log = notices::logger(sink_id.clone(), &self.spec, self.state.clone());
         let mut log_recovery = notices::recovery_logger(sink_id.clone(), self.progress);
         let dead_letters = self.dead_letters.clone();
@@ -318,7 +318,7 @@ fn log_start(deployment: &Deployment, state: &State) {
             .then_some(true),
         ledger = state.ledger().map(|_| tracing::field::display(state.ledger_location())),
         "{}",
-        describe_guarantee(inspection)
+        describe_guarantee(deployment.mode)
     );
 }
 
@@ -386,15 +386,15 @@ fn as_timestamp(frontier: Frontier) -> Option<Frontier> {
 }
 
 /// Returns a sentence for the log that explains what the sink's guarantee means for the target.
-fn describe_guarantee(inspection: &Inspection) -> &'static str {
-    match inspection.guarantee {
-        Guarantee::Transactional => "each change is applied to the target exactly once",
-        Guarantee::Convergent if checkpoints::is_leased(inspection) => {
+fn describe_guarantee(mode: DeliveryMode) -> &'static str {
+    match mode {
+        DeliveryMode::Transactional => "each change is applied to the target exactly once",
+        DeliveryMode::Leased { .. } => {
             "the target matches the view once the sink has caught up, unless a request is delayed \
              past the lease"
         }
-        Guarantee::Convergent => "the target matches the view after each completed batch",
-        Guarantee::AtLeastOnce => {
+        DeliveryMode::Convergent => "the target matches the view after each completed batch",
+        DeliveryMode::Events { .. } => {
             "each change is sent at least once, and duplicates have the same key"
         }
     }

@@ -1,6 +1,8 @@
 //! A load keeps its progress row by row, through a quota and across runs.
 #![allow(clippy::unwrap_used, reason = "only tests use it")]
 
+mod delivery;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 
@@ -18,6 +20,8 @@ struct State {
     /// The number of changes that were accepted.
     changes: usize,
     clears: usize,
+    /// The number of accepted events that were part of a resync.
+    resync_events: usize,
 }
 
 /// A service with a daily quota, which understands the webhook's events and the documents of the
@@ -67,6 +71,7 @@ impl Api for Service {
                     state.rows.remove(&event["row"]["k"].as_i64().unwrap());
                 }
                 state.changes += 1;
+                state.resync_events += usize::from(event["resync"] == true);
             }
         }
         Answer::json(202, &json!({ "taskUid": 0 }))
@@ -270,8 +275,8 @@ async fn an_unfinished_load_deletes_no_key_that_it_has_not_sent() {
     fixture.quota = u64::MAX;
     fixture.night().await.assert_clean();
     assert_eq!(fixture.keys().len(), 0);
-    // One put, and the deletes of its key and of the eight keys in the refused request.
-    assert_eq!(fixture.state().changes, 1 + 9);
+    // One put, and the delete of its key.
+    assert_eq!(fixture.state().changes, 2);
 }
 
 #[tokio::test(flavor = "multi_thread")]

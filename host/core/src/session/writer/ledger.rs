@@ -159,8 +159,8 @@ impl Writer {
     /// Makes sure that the next checkpoint names a load, if the sink can continue one. Call this for
     /// the write that announces a snapshot.
     pub(super) fn announce_load(&mut self) {
-        let is_leased = self.spec.settings.schema.leased_target().is_some();
-        let can_continue = (is_leased || self.spec.sends_events())
+        let mode = self.spec.mode();
+        let can_continue = (mode.is_leased() || mode.sends_events())
             && self.config.envelope == Envelope::Upsert
             && self.ledger.status.is_some();
         if can_continue && self.annotations.load.is_none() {
@@ -179,6 +179,7 @@ impl Writer {
         Some(Load {
             id: (self.annotations.load.clone()).filter(|_| !views.is_empty())?,
             digest: self.annotations.digest_of_load(settings, &views),
+            writer: Some(settings.digest_of_writer(&self.config.component_digest)),
         })
     }
 

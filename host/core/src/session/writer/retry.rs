@@ -8,10 +8,6 @@ use crate::batch::SinkError;
 use crate::session::command::{Command, Notice};
 use crate::session::{Now, OnFailure, SessionError};
 
-/// The longest wait that a run-once session accepts. A longer one means that a quota is used up for
-/// the day, and the next scheduled run should continue instead.
-const MAX_WAIT_ONCE: Duration = Duration::from_secs(15 * 60);
-
 impl Writer {
     /// Schedules the call `then` as a retry of a failed sink call. Gives up instead if the error is
     /// permanent or the retries are exhausted.
@@ -38,9 +34,8 @@ impl Writer {
         ) {
             return Outcome::Failed(error);
         }
-        if let Some(wait) = retry_after.filter(|wait| self.is_once && *wait > MAX_WAIT_ONCE) {
-            let last = Box::new(error);
-            return Outcome::Failed(SessionError::QuotaUsedUp { last, wait });
+        if let Some(error) = error.as_used_up_quota().filter(|_| self.is_once) {
+            return Outcome::Failed(error);
         }
         let jitter = self.entropy.unit();
         let wait = self

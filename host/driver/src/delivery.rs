@@ -1,0 +1,242 @@
+//! Sends rows to a sink, whether they come from a batch, a snapshot, a resync, a replay or a repair.
+//!
+//! ```text
+//!   choose ──> order ──> mark ─> send ─> confirm ──> mark ─> send ─> confirm ──> ... ──> commit
+//! ```
+//!
+//! A leased sink's `write` returns only once its rows are applied, so it gets one piece in each call.
+//! Any other sink gets the batch and the commit in one call, and the ledger follows what it pulls or
+//! acknowledges. The rules are in [`mz_sink_protocol::delivery`]. The host's HTTP queue waits out a
+//! short pause within a call, and the session a long one between two attempts.
+
+mod choose;
+mod fence;
+
+use std::future::poll_fn;
+use std::sync::Arc;
+
+use mz_sink_protocol::batch::{Access, BatchRows, SinkError};
+use mz_sink_protocol::chunk::Chunk;
+use mz_sink_protocol::delivery::PieceOutcome;
+use mz_sink_protocol::ledger::{Plan, Report};
+use mz_sink_protocol::release::CHUNK_BYTES;
+use mz_sink_protocol::session::{SessionError, Write};
+use mz_sink_protocol::types::Op;
+use tokio::sync::oneshot;
+use tracing::Instrument as _;
+
+use crate::batch::{BatchReader, Prepare, lost};
+use crate::ledger::{Error, Follower, Ledger};
+use crate::sink::{Fence, Sink};
+use crate::writer::WriteError;
+
+/// Where the rows of a write come from.
+#[derive(Clone, Copy)]
+pub(crate) enum RowOrigin<'a> {
+    /// The worker's session. The ledger records the batch if it has a `plan`.
+    Batch {
+        plan: Option<&'a Plan>,
+        report: &'a (dyn Fn(Report) + Sync),
+    },
+    /// An operator's command. Its rows are all below the committed frontier.
+    Command { resync_of: &'a [u32] },
+}
+
+/// One attempt at a write.
+pub(crate) struct Delivery<'a, S> {
+    pub(crate) sink: &'a mut S,
+    pub(crate) ledger: Option<&'a mut Ledger>,
+    /// Whether this writer or a successor may keep a ledger.
+    pub(crate) may_meet_ledger: bool,
+    pub(crate) origin: RowOrigin<'a>,
+    pub(crate) write: &'a Write,
+    pub(crate) prepare: &'a Prepare,
+}
+
+impl<S: Sink> Delivery<'_, S> {
+    /// Writes the rows, and replaces the checkpoint.
+    pub(crate) async fn run(mut self) -> Result<(), WriteError> {
+        // Without the box, the futures of callers would exceed the compiler's default depth limit.
+        match (Box::pin(self.send()).await, self.origin) {
+            (Ok(()), _) => Ok(()),
+            (Err(Error::Sink(error)), _) => Err(error.into()),
+            (
+                Err(error),
+                RowOrigin::Batch {
+                    plan: Some(plan), ..
+                },
+            ) => Err(self.recover(plan, error).await),
+            (Err(error), _) => Err(SessionError::Ledger(error.to_string()).into()),
+        }
+    }
+
+    async fn send(&mut self) -> Result<(), Error> {
+        let mut rows = self.choose().await?;
+        // The progress within a batch is safe to keep only if the host stores the checkpoint.
+        let keeps_progress = self.sink.fence() != Fence::Target;
+        if keeps_progress {
+            self.arrange(&mut rows).await?;
+        }
+        self.check_ownership().await?;
+        let (write, is_leased) = (self.write, self.prepare.mode.is_leased());
+        if (keeps_progress && rows.hide_settled()) || is_leased {
+            self.record_snapshots().await?;
+        }
+        let span = tracing::info_span!("write");
+        let mut follower = None;
+        if is_leased {
+            let sent = self.send_pieces(&mut rows).instrument(span.clone()).await;
+            if let Some(ledger) = self.piece_ledger() {
+                ledger
+                    .end_pieces(rows.progress(), sent.as_ref().err())
+                    .await;
+            }
+            sent?;
+            rows = rows.piece(Vec::new(), Vec::new());
+        } else {
+            if keeps_progress {
+                rows.limit_pulls();
+            }
+            let ledger = self.ledger.as_ref();
+            follower = ledger.and_then(|ledger| ledger.attach(&mut rows, write, keeps_progress));
+        }
+        let (expected, next) = (write.expected.clone(), write.next.clone());
+        let commit = self.sink.write(Box::new(rows), expected, next);
+        let follower = self.ledger.as_deref_mut().zip(follower);
+        Ok(follow(commit.instrument(span), follower, write, self.prepare).await?)
+    }
+
+    /// Sends a leased sink all `rows`, and leaves the checkpoint as it is.
+    async fn send_pieces(&mut self, rows: &mut BatchReader) -> Result<(), Error> {
+        let (prepare, views) = (self.prepare, &self.write.views);
+        let is_continued = self
+            .ledger
+            .as_ref()
+            .is_some_and(|ledger| ledger.continues_load());
+        let snapshot_of = rows.info().snapshot_of.clone();
+        let must_clear = !(snapshot_of.is_empty() || is_continued || prepare.mode.shares_target());
+        if must_clear && !prepare.acknowledged.has_cleared() {
+            if let Some(ledger) = self.piece_ledger() {
+                ledger.mark(views, &[], rows.progress()).await?;
+            }
+            // An empty snapshot clears the target, and the rows follow as ordinary changes.
+            self.send_piece(rows.piece(Vec::new(), snapshot_of)).await?;
+            prepare.acknowledged.set_cleared();
+        }
+        if let Some(ledger) = self.piece_ledger() {
+            ledger.begin_load();
+        }
+        let deletes = rows.visible_before(prepare.acknowledged.leading_deletes());
+        loop {
+            let mut max_rows = prepare.piece_size().begin();
+            // Deletes that cost nothing, as for a sink that never deletes, say nothing about its puts.
+            if rows.position < deletes && prepare.piece_size().was_free() {
+                max_rows = max_rows.min(deletes - rows.position);
+            }
+            let (positions, chunks) = rows.take(max_rows).await.map_err(lost)?;
+            // A batch without pieces is marked too, because that stores the tag of its checkpoint.
+            let is_marked = positions.start == 0 || !chunks.is_empty();
+            let mut marks = None;
+            if let Some(ledger) = self.piece_ledger().filter(|_| is_marked) {
+                marks = Some(ledger.mark(views, &chunks, rows.progress()).await?);
+            }
+            if chunks.is_empty() {
+                return Ok(());
+            }
+            let sent = self
+                .send_piece(rows.piece(chunks.clone(), Vec::new()))
+                .await;
+            let outcome = outcome(&sent, &chunks, prepare.piece_size().was_refused());
+            if let Some((ledger, marks)) = self.piece_ledger().zip(marks) {
+                match ledger.settle(marks, outcome).await {
+                    // The sink's error comes first, because it may have ended the sink's instance.
+                    Err(error) if sent.is_err() => ledger.abandon_progress(&error),
+                    settled => settled?,
+                }
+            }
+            sent?;
+            rows.acknowledge(positions.clone());
+            let mut size = prepare.piece_size();
+            size.delivered(positions.end - positions.start);
+            if positions.start < deletes && positions.end >= deletes && size.was_free() {
+                size.forget_free_rows();
+            }
+        }
+    }
+
+    async fn send_piece(&mut self, piece: BatchReader) -> Result<(), SinkError> {
+        let (expected, next) = (self.write.expected.clone(), self.write.next.clone());
+        self.sink.write_piece(Box::new(piece), expected, next).await
+    }
+
+    /// Returns the ledger, unless it has recorded the batch as a whole.
+    fn piece_ledger(&mut self) -> Option<&mut Ledger> {
+        let ledger = self.ledger.as_deref_mut();
+        ledger.filter(|ledger| ledger.marks_pieces())
+    }
+
+    /// Lets the ledger read the snapshots that it would otherwise record as the sink pulls them.
+    async fn record_snapshots(&mut self) -> Result<(), Error> {
+        let (write, prepare) = (self.write, self.prepare);
+        let Some(ledger) = self.ledger.as_deref_mut() else {
+            return Ok(());
+        };
+        let Some(mut rows) = ledger.unrecorded_snapshots(prepare, write)? else {
+            return Ok(());
+        };
+        let follower = ledger.attach(&mut rows, write, false);
+        let drain = async move {
+            loop {
+                poll_fn(|context| rows.poll_ready(context, Access::Next(CHUNK_BYTES))).await;
+                if rows.next(CHUNK_BYTES).map_err(lost)?.is_none() {
+                    return Ok(());
+                }
+            }
+        };
+        Ok(follow(drain, Some(ledger).zip(follower), write, prepare).await?)
+    }
+}
+
+/// Awaits `consume`, while the ledger records the rows that its `follower` sees.
+async fn follow(
+    consume: impl Future<Output = Result<(), SinkError>>,
+    follower: Option<(&mut Ledger, Follower)>,
+    write: &Write,
+    prepare: &Prepare,
+) -> Result<(), SinkError> {
+    let (end, ended) = oneshot::channel();
+    let consume = async {
+        let consumed = consume.await;
+        // Nothing listens if there is no follower.
+        let _ = end.send(consumed.is_ok());
+        consumed
+    };
+    let record = async {
+        match follower {
+            Some((ledger, Follower::Tee(tee))) => ledger.record_pulled(tee, write, ended).await,
+            Some((ledger, Follower::Acknowledgements(pulled))) => {
+                ledger
+                    .confirm_acknowledged(pulled, write, prepare, ended)
+                    .await;
+            }
+            None => {}
+        }
+    };
+    tokio::join!(biased; consume, record).0
+}
+
+fn outcome(sent: &Result<(), SinkError>, chunks: &[Arc<Chunk>], was_refused: bool) -> PieceOutcome {
+    let only_op = match chunks {
+        [chunk] if chunk.rows() == 1 => Some(chunk.op(0)),
+        _ => None,
+    };
+    match (sent, only_op) {
+        (Ok(()), _) => PieceOutcome::Delivered,
+        _ if was_refused => PieceOutcome::Throttled,
+        (Err(SinkError::Permanent(_)), Some(Op::Put)) => PieceOutcome::PutRefused,
+        (Err(SinkError::Retryable(failure)), Some(_)) if failure.retry_after_ms.is_none() => {
+            PieceOutcome::RowFailed
+        }
+        _ => PieceOutcome::Failed,
+    }
+}

@@ -1,0 +1,357 @@
+//! Runs the workers and commands of one sink, each in a process of its own.
+
+use std::io;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use mz_sink_driver::ledger::{LedgerOptions, LedgerStore as _, MemoryLedger, Update};
+use mz_sink_driver::state::{IdentifyFuture, Identity, Intent, Opening, SinkState};
+use mz_sink_driver::{
+    Checkpointed, DeadLetters, Keeper, LeaseTerms, Options, Progress, RepairHooks, Services,
+    SpillFiles, rewrite, run_spec,
+};
+use mz_sink_protocol::catalog::ObjectRef;
+use mz_sink_protocol::checkpoint::Checkpoint;
+use mz_sink_protocol::dead_letter::{Entry, Letters, Refused};
+use mz_sink_protocol::delivery::DeliveryMode;
+use mz_sink_protocol::evolution::SchemaPolicy;
+use mz_sink_protocol::ledger::Manifest;
+use mz_sink_protocol::other_rows::OtherRows;
+use mz_sink_protocol::owner::{Binding, Claim, Hex, Owner, Stamp};
+use mz_sink_protocol::recovery::{Resync, Settings, SinkSpec};
+use mz_sink_protocol::session::{SessionConfig, SessionError, ViewConfig};
+use mz_sink_protocol::types::{Envelope, Guarantee, View};
+use mz_sink_replay::read::ReplayOptions;
+use mz_sink_replay::wrong_row;
+use serde_json::{Value, json};
+
+use super::source::{Change, Connection, History, Rows};
+use super::target::{Model, Service, Stop};
+
+/// More requests than any test makes.
+pub const PLENTY: u64 = 1 << 32;
+
+/// What the host stores for the sink.
+#[derive(Debug)]
+struct State {
+    spec: SinkSpec,
+    ledger: MemoryLedger,
+    views: Arc<Mutex<Vec<View>>>,
+}
+
+impl SinkState for State {
+    fn spec(&self) -> &SinkSpec {
+        &self.spec
+    }
+
+    fn identify<'a>(&'a self, _: Opening<'a>) -> IdentifyFuture<'a> {
+        let (identity, address) = (Hex([1; 16]), Hex([2; 8]));
+        let owner = Owner { identity, address };
+        Box::pin(std::future::ready(Ok(Identity {
+            stamp: Stamp {
+                sink_id: "s".into(),
+                owner,
+                target: Hex([3; 8]),
+                environment: None,
+                component: None,
+            },
+            claim: Claim {
+                owner,
+                binding: Binding::default(),
+                needs_snapshot: false,
+            },
+            replaces_component: false,
+        })))
+    }
+
+    fn reserve(&self) -> Result<(), SessionError> {
+        Ok(())
+    }
+
+    fn adopt(&self, views: &[View], _: Intent) -> Result<(), SessionError> {
+        *self.views.lock().unwrap() = views.to_vec();
+        Ok(())
+    }
+
+    fn snapshot_requested(&self) {}
+
+    fn views(&self) -> Vec<View> {
+        Vec::new()
+    }
+
+    fn ledger(&self) -> Option<LedgerOptions> {
+        Some(LedgerOptions::new(self.ledger.clone()))
+    }
+}
+
+#[derive(Default)]
+struct LetterFile(Mutex<String>);
+
+impl DeadLetters for LetterFile {
+    fn keep(&self, refused: &Refused<'_>) -> io::Result<u64> {
+        *self.0.lock().unwrap() += str::from_utf8(&refused.line("s")).unwrap();
+        Ok(1)
+    }
+}
+
+pub struct Deployment {
+    pub component: &'static str,
+    pub settings: Value,
+    /// Whether the sink asks for only the last change of each key.
+    pub is_netted: bool,
+    pub progress: Arc<Progress>,
+    model: Model,
+    history: Arc<Mutex<History>>,
+    ledger: MemoryLedger,
+    letters: Arc<LetterFile>,
+    views: Arc<Mutex<Vec<View>>>,
+}
+
+impl Deployment {
+    pub fn new(mode: DeliveryMode) -> Self {
+        Self {
+            component: "sha256:00",
+            settings: json!({}),
+            is_netted: !mode.sends_events(),
+            progress: Arc::default(),
+            model: Model {
+                mode,
+                service: Arc::default(),
+            },
+            history: Arc::default(),
+            ledger: MemoryLedger::default(),
+            letters: Arc::default(),
+            views: Arc::default(),
+        }
+    }
+
+    pub fn service(&self) -> MutexGuard<'_, Service> {
+        self.model.service()
+    }
+
+    pub fn commit(&self, changes: impl IntoIterator<Item = Change>) {
+        self.history.lock().unwrap().commit(changes);
+    }
+
+    /// Returns the view's rows, by the ids that they have in the service.
+    pub fn view(&self) -> Rows {
+        let (rows, service) = (
+            self.history.lock().unwrap().rows_at(u64::MAX),
+            self.service(),
+        );
+        rows.into_iter()
+            .map(|(id, value)| (service.record_of(id), value))
+            .collect()
+    }
+
+    pub fn letters(&self) -> Vec<Entry> {
+        Letters::parse(&self.letters.0.lock().unwrap())
+            .unwrap()
+            .entries
+    }
+
+    pub fn manifest(&self) -> Manifest {
+        Manifest::parse(&self.ledger.manifest().unwrap().json).unwrap()
+    }
+
+    /// Removes what release 0.1.7 does not store in the ledger.
+    pub async fn downgrade_ledger(&self) {
+        let (mut stored, mut manifest) = (self.ledger.manifest().unwrap(), self.manifest());
+        manifest.load.iter_mut().for_each(|load| load.writer = None);
+        (manifest.batch_start, manifest.rejected) = Default::default();
+        stored.json = manifest.encode();
+        let update = Update {
+            expected: Some(stored.version.clone()),
+            manifest: stored,
+            delete: Vec::new(),
+            pages: Vec::new(),
+            is_durable: true,
+        };
+        assert!(self.ledger.clone().commit(update).await.unwrap());
+    }
+
+    /// Records a gap in the checkpoint, which the next worker closes with a resync.
+    pub fn announce_resync(&self) {
+        let checkpoint = &mut self.service().checkpoint;
+        let mut found = Checkpoint::parse(checkpoint.as_ref().unwrap(), "s").unwrap();
+        found.nonce = found.nonce.replacen(" {", r#" {"resync":["t"],"#, 1);
+        *checkpoint = found.encode().ok();
+    }
+
+    fn start(
+        &self,
+        requests: u64,
+        stop: Stop,
+    ) -> (Checkpointed<Model, Model>, SessionConfig, SinkSpec) {
+        let mut service = self.service();
+        (service.requests_left, service.stop, service.is_stopped) = (requests, stop, false);
+        self.commit([]);
+        let (model, mode) = (self.model.clone(), self.model.mode);
+        let mut schema = SchemaPolicy::declared(Default::default(), "{}", &self.settings);
+        let (mut sink, guarantee) = match mode {
+            DeliveryMode::Transactional => (
+                Checkpointed::new(model, Keeper::Sink),
+                Guarantee::Transactional,
+            ),
+            DeliveryMode::Convergent => (
+                Checkpointed::new(model, Keeper::Sink),
+                Guarantee::Convergent,
+            ),
+            DeliveryMode::Leased { shares_target } => {
+                schema.settings.bind_to_target(Default::default());
+                schema.other_rows = Some(if shares_target {
+                    OtherRows::Keep
+                } else {
+                    OtherRows::Replace
+                });
+                (
+                    Checkpointed::leased(model.clone(), model, LeaseTerms::default()),
+                    Guarantee::Convergent,
+                )
+            }
+            DeliveryMode::Events { .. } => (
+                Checkpointed::new(model.clone(), Keeper::Host(model)),
+                Guarantee::AtLeastOnce,
+            ),
+        };
+        let view = ViewConfig {
+            object: "db.s.t".into(),
+            name: None,
+            key: vec!["id".into()],
+        };
+        let settings = Settings {
+            objects: vec![ObjectRef::Named(view.object.clone())],
+            resync: Resync::Always,
+            schema,
+            ..Settings::default()
+        };
+        let config = SessionConfig {
+            guarantee,
+            netted: self.is_netted,
+            ..SessionConfig::new(
+                "s".into(),
+                self.component.into(),
+                vec![view],
+                Envelope::Upsert,
+            )
+        };
+        let spec = SinkSpec::resolve(settings, guarantee, Vec::new());
+        let (ledger, views) = (self.ledger.clone(), self.views.clone());
+        sink.state = Some(Arc::new(State {
+            spec: spec.clone(),
+            ledger,
+            views,
+        }));
+        (sink, config, spec)
+    }
+
+    fn now(&self) -> u64 {
+        self.history.lock().unwrap().now
+    }
+
+    fn has_caught_up(&self) -> bool {
+        let stored = self.service().checkpoint.clone();
+        stored.and_then(|text| Checkpoint::parse(&text, "s").unwrap().frontier) > Some(self.now())
+    }
+
+    async fn until(&self, is_done: impl Fn() -> bool) {
+        for _ in 0..600 {
+            let is_done = is_done();
+            // The host gets the time to handle the last response.
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            if is_done {
+                return;
+            }
+        }
+        panic!("the run neither ends nor stops");
+    }
+
+    /// Runs a worker until it has caught up, or `stop` ends it after `requests` requests. Returns
+    /// whether it has caught up, or how it has ended.
+    pub async fn try_run(&self, requests: u64, stop: Stop) -> Result<bool, String> {
+        let (sink, session, spec) = self.start(requests, stop);
+        let sources = (0..spec.peak_connections(&session)).map(|_| Connection::new(&self.history));
+        let services = Services {
+            ledger: Some(LedgerOptions::new(self.ledger.clone())),
+            ..Services::default()
+        };
+        let (_shutdown, shutdown) = tokio::sync::watch::channel(false);
+        let options = Options {
+            session,
+            seed: self.now(),
+            spill: Arc::new(SpillFiles::open(std::env::temp_dir()).unwrap()),
+            dead_letters: self.letters.clone(),
+            progress: self.progress.clone(),
+            tell: Box::new(|_| {}),
+            shutdown,
+            sink_threads: None,
+        };
+        tokio::select! {
+            biased;
+            outcome = run_spec(sources, sink, options, spec, services) => Err(format!("{outcome:?}")),
+            () = self.until(|| self.has_caught_up() || self.service().is_stopped) => Ok(self.has_caught_up()),
+        }
+    }
+
+    pub async fn run(&self, requests: u64, stop: Stop) -> bool {
+        self.try_run(requests, stop).await.unwrap()
+    }
+
+    pub async fn catch_up(&self) {
+        assert!(self.run(PLENTY, Stop::Quota).await);
+    }
+
+    /// Replays all dead letters, and removes the resolved ones. Returns whether the replay has ended
+    /// without an error.
+    pub async fn replay(&self, requests: u64, stop: Stop) -> bool {
+        self.rewrite(self.letters(), None, requests, stop).await
+    }
+
+    /// Like [`Self::replay`], for the rows that the service lacks.
+    pub async fn repair(&self, requests: u64, stop: Stop) -> bool {
+        let (view, rows) = (
+            self.views.lock().unwrap()[0].clone(),
+            self.service().rows.clone(),
+        );
+        let missing = self.view().into_keys().filter(|id| !rows.contains_key(id));
+        let wrong =
+            missing.map(|id| wrong_row("s", &view, [("id".into(), Some(id.to_string()))].into()));
+        let (wrong, letters) = (wrong.flatten().collect(), self.letters.clone());
+        self.rewrite(wrong, Some(letters), requests, stop).await
+    }
+
+    async fn rewrite(
+        &self,
+        entries: Vec<Entry>,
+        dead_letters: Option<Arc<dyn DeadLetters>>,
+        requests: u64,
+        stop: Stop,
+    ) -> bool {
+        let (mut sink, config, _) = self.start(requests, stop);
+        let (mut source, mut delivered) = (Connection::new(&self.history), Vec::new());
+        let hooks = RepairHooks {
+            dead_letters,
+            delivered: Some(&mut delivered),
+            ..RepairHooks::default()
+        };
+        let options = ReplayOptions::default();
+        let outcome = tokio::select! {
+            biased;
+            outcome = rewrite(&mut source, &mut sink, &config, self.now(), entries, options, hooks) => outcome,
+            () = self.until(|| stop == Stop::Kill && self.service().is_stopped) => return false,
+        };
+        let is_done = |entry: &Entry| {
+            outcome.as_ref().unwrap_or(&delivered).iter().any(|group| {
+                group.entries.iter().any(|own| own.id == entry.id) && group.stays(entry).is_none()
+            })
+        };
+        let file = &mut *self.letters.0.lock().unwrap();
+        *file = Letters::parse(file).unwrap().text(|entry| !is_done(entry));
+        let error = outcome.err().map(|error| error.to_string());
+        assert!(
+            error.as_ref().is_none_or(|error| error.contains("24 h")),
+            "{error:?}"
+        );
+        error.is_none()
+    }
+}

@@ -1,0 +1,167 @@
+//! Delivers random histories whole, and again in pieces with stops and 429s.
+
+use std::collections::BTreeSet;
+
+use mz_sink_protocol::delivery::DeliveryMode;
+
+use super::deployment::Deployment;
+use super::source::{Change, Rows};
+use super::target::{Received, Stop};
+use super::{EVENTS, RESUMABLE};
+
+/// The number of histories for each mode. Every fourth one has the same kind of target.
+const SEEDS: u64 = 8;
+
+struct Dice(u64);
+
+impl Dice {
+    fn below(&mut self, limit: u64) -> u64 {
+        self.0 = self
+            .0
+            .wrapping_mul(6_364_136_223_846_793_005)
+            .wrapping_add(1_442_695_040_888_963_407);
+        (self.0 >> 33) % limit
+    }
+}
+
+/// Generates transactions that keep the view's values and folded keys unique.
+struct Workload {
+    dice: Dice,
+    rows: Rows,
+    serial: u64,
+}
+
+impl Workload {
+    fn new(seed: u64) -> Self {
+        Self {
+            dice: Dice(seed),
+            rows: Rows::new(),
+            serial: 0,
+        }
+    }
+
+    fn transaction(&mut self, deletes_first: bool) -> Vec<Change> {
+        let (mut untouched, mut changes) = (Vec::from_iter(self.rows.clone()), Vec::new());
+        for _ in 0..=self.dice.below(12) {
+            self.serial += 1;
+            // A new key can sort before or after the key that it replaces.
+            let new_id = (self.dice.below(1000) << 16) + 2 * self.serial;
+            let kind = if self.dice.below(6) == 0 {
+                "bad"
+            } else {
+                "good"
+            };
+            let new_value = Some(format!("{kind}{}", self.serial));
+            let index = self.dice.below(untouched.len() as u64 + 2) as usize;
+            if index >= untouched.len() {
+                changes.push((new_id, new_value));
+                continue;
+            }
+            let (id, value) = untouched.swap_remove(index);
+            changes.extend(match self.dice.below(5) {
+                0 => vec![(id, new_value)],
+                1 => vec![(id, None)],
+                2 => vec![(id, None), (new_id, Some(value))],
+                _ => vec![(id, None), (id ^ 1, Some(value))],
+            });
+        }
+        changes.sort_by_key(|(id, value)| (deletes_first && value.is_some(), *id));
+        for (id, value) in changes.clone() {
+            match value {
+                Some(value) => self.rows.insert(id, value),
+                None => self.rows.remove(&id),
+            };
+        }
+        changes
+    }
+}
+
+/// Everything that the service and an operator can see, apart from repeated requests.
+#[derive(Debug, PartialEq)]
+struct Observed {
+    rows: Rows,
+    clears: usize,
+    /// The events of each key, in their order.
+    events: Vec<Received>,
+    dead_letters: BTreeSet<String>,
+}
+
+/// Delivers a snapshot, changes, a resync and more changes. With `stops`, each of them is interrupted at
+/// random, and with `changes_meanwhile` the view changes after each interruption.
+async fn deliver(
+    mode: DeliveryMode,
+    seed: u64,
+    mut stops: Option<Dice>,
+    changes_meanwhile: bool,
+) -> (Observed, Rows) {
+    let (sink, mut workload) = (Deployment::new(mode), Workload::new(seed));
+    sink.service().rejects.push("bad");
+    sink.service().has_unique_values = seed.is_multiple_of(2) && mode != EVENTS;
+    sink.service().folds_keys = seed % 4 < 2 && mode != EVENTS;
+    for phase in 0..4 {
+        for _ in 0..4 {
+            sink.commit(workload.transaction(mode == EVENTS));
+        }
+        if phase == 2 {
+            sink.announce_resync();
+        }
+        if let Some(dice) = &mut stops {
+            for _ in 0..6 {
+                let stop = [Stop::Quota, Stop::Pause, Stop::Kill][dice.below(3) as usize];
+                if sink.run(dice.below(12), stop).await {
+                    break;
+                }
+                if changes_meanwhile {
+                    sink.commit(workload.transaction(mode == EVENTS));
+                }
+            }
+        }
+        sink.catch_up().await;
+    }
+    let (view, letters, service) = (sink.view(), sink.letters(), sink.service());
+    let mut events = service.received.clone();
+    events.retain(|_| mode == EVENTS);
+    events.sort_by_key(|event| event.change.0);
+    // A key can get the same put or delete again, so only the first of each is compared.
+    let mut seen = BTreeSet::new();
+    events.retain(|event| seen.insert((event.change.clone(), event.is_snapshot, event.is_resync)));
+    let letters = (letters.iter())
+        .map(|letter| format!("{:?} {} {}", letter.text, letter.snapshot, letter.message));
+    let observed = Observed {
+        rows: service.rows.clone(),
+        clears: service.clears,
+        events,
+        dead_letters: letters.collect(),
+    };
+    (observed, view)
+}
+
+#[tokio::test(start_paused = true)]
+async fn interruptions_change_nothing_but_progress() {
+    for mode in RESUMABLE {
+        for seed in 0..SEEDS {
+            let (whole, _) = deliver(mode, seed, None, false).await;
+            let (pieces, _) = deliver(mode, seed, Some(Dice(!seed)), false).await;
+            assert_eq!(pieces, whole, "{mode:?}, seed {seed}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_view_that_changes_between_interruptions_arrives_whole() {
+    for mode in RESUMABLE {
+        for seed in 0..SEEDS {
+            let (mut found, mut view) = deliver(mode, seed, Some(Dice(!seed)), true).await;
+            for (id, value) in view.extract_if(.., |_, value| value.starts_with("bad")) {
+                let mut letters = found.dead_letters.iter();
+                assert!(
+                    letters.any(|letter| letter.contains(&value)),
+                    "{mode:?}, seed {seed}"
+                );
+                // The service keeps any earlier row of a rejected key.
+                found.rows.remove(&id);
+            }
+            assert_eq!(found.rows, view, "{mode:?}, seed {seed}");
+        }
+    }
+}

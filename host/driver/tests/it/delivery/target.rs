@@ -1,0 +1,245 @@
+//! A service with a quota, and a sink for it in each delivery mode.
+
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use mz_sink_driver::{CheckpointStore, Meter, Page, ReadBack, Sink, Traffic};
+use mz_sink_protocol::batch::{BatchRows, Failure, SinkError};
+use mz_sink_protocol::chunk::Value;
+use mz_sink_protocol::delivery::{AWAITS_RECORD, DeliveryMode};
+use mz_sink_protocol::types::View;
+
+use super::source::{Change, Rows};
+use crate::support::failure;
+
+/// What happens when a run has used up its requests.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub enum Stop {
+    /// The service responds with 429 for the rest of the day.
+    #[default]
+    Quota,
+    /// The service responds with one 429 that asks for a short wait.
+    Pause,
+    /// The process dies after the service has applied a request.
+    Kill,
+}
+
+/// A change that the service has accepted.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Received {
+    pub change: Change,
+    pub is_snapshot: bool,
+    pub is_resync: bool,
+}
+
+#[derive(Default)]
+pub struct Service {
+    pub rows: Rows,
+    pub received: Vec<Received>,
+    pub clears: usize,
+    pub checkpoint: Option<String>,
+    /// Whether two records must not have the same value.
+    pub has_unique_values: bool,
+    /// Whether the ids `2n` and `2n + 1` name one record, like two spellings of a key.
+    pub folds_keys: bool,
+    /// The sink rejects the rows whose value begins with one of these categories.
+    pub rejects: Vec<&'static str>,
+    pub requests_left: u64,
+    pub stop: Stop,
+    /// Whether the current run can do nothing more.
+    pub is_stopped: bool,
+    pub traffic: Traffic,
+}
+
+impl Service {
+    pub fn record_of(&self, id: u64) -> u64 {
+        if self.folds_keys { id & !1 } else { id }
+    }
+
+    /// Applies a change, unless it returns the category with which the sink rejects it.
+    fn apply(&mut self, received: Received) -> Result<Option<&'static str>, SinkError> {
+        let id = self.record_of(received.change.0);
+        match &received.change.1 {
+            Some(value) => {
+                if let Some(category) = self.rejects.iter().find(|name| value.starts_with(**name)) {
+                    return Ok(Some(category));
+                }
+                let mut others = self.rows.iter().filter(|(other, _)| **other != id);
+                if self.has_unique_values && others.any(|(_, other)| other == value) {
+                    return Err(SinkError::Permanent(failure("http-409")));
+                }
+                self.rows.insert(id, value.clone());
+            }
+            None => drop(self.rows.remove(&id)),
+        }
+        self.received.push(received);
+        Ok(None)
+    }
+
+    fn admit(&mut self) -> Result<(), SinkError> {
+        self.traffic.requests += 1;
+        if self.requests_left == 0 && self.stop != Stop::Kill {
+            self.traffic.refusals += 1;
+            self.is_stopped = self.stop == Stop::Quota;
+            self.requests_left = if self.is_stopped { 0 } else { u64::MAX };
+            return Err(SinkError::Retryable(Failure {
+                retry_after_ms: Some(if self.is_stopped { 86_400_000 } else { 1000 }),
+                ..failure("http-429")
+            }));
+        }
+        self.traffic.mutations += 1;
+        self.is_stopped = self.requests_left == 0;
+        self.requests_left = self.requests_left.saturating_sub(1);
+        Ok(())
+    }
+}
+
+/// The category of the rows that wait for a record, and a prefix of their values.
+pub const WAITS: &str = AWAITS_RECORD;
+
+/// A sink, and the store of its checkpoint. A leased sink and an event sink work like the SDKs' short
+/// forms, with one request for each row. The others take one request for each batch.
+#[derive(Clone)]
+pub struct Model {
+    pub mode: DeliveryMode,
+    pub service: Arc<Mutex<Service>>,
+}
+
+impl Model {
+    pub fn service(&self) -> MutexGuard<'_, Service> {
+        self.service.lock().unwrap()
+    }
+
+    pub fn has_store(&self) -> bool {
+        self.mode.is_leased() || self.mode.sends_events()
+    }
+
+    /// Waits for a response, which never comes if the process has died.
+    async fn response(&self) {
+        tokio::time::sleep(Duration::from_millis(15)).await;
+        let is_dead = {
+            let service = self.service();
+            service.is_stopped && service.stop == Stop::Kill
+        };
+        if is_dead {
+            std::future::pending().await
+        }
+    }
+}
+
+impl Sink for Model {
+    async fn open(&mut self, _: &[View]) -> Result<Option<String>, SinkError> {
+        self.checkpoint().await
+    }
+
+    async fn checkpoint(&mut self) -> Result<Option<String>, SinkError> {
+        Ok(self
+            .service()
+            .checkpoint
+            .clone()
+            .filter(|_| !self.has_store()))
+    }
+
+    async fn write(
+        &mut self,
+        mut rows: Box<dyn BatchRows>,
+        expected: Option<String>,
+        next: String,
+    ) -> Result<(), SinkError> {
+        let is_snapshot = !rows.info().snapshot_of.is_empty();
+        let is_resync = !rows.resync_of().is_empty();
+        let is_whole = !self.has_store() && rows.info().rows > 0;
+        if is_whole {
+            self.service().admit()?;
+        }
+        if self.mode == DeliveryMode::Transactional {
+            self.response().await;
+        }
+        if is_snapshot && !self.mode.sends_events() {
+            let mut service = self.service();
+            service.rows.clear();
+            service.clears += 1;
+        }
+        while let Some((first, chunk)) = rows.next(1 << 20).unwrap() {
+            let mut changes = Vec::from_iter((0..chunk.rows()).map(|row| {
+                let change = match (chunk.columns[0].get(row), chunk.columns[1].get(row)) {
+                    (Value::Uint(id), Value::Text(text)) => {
+                        (id, String::from_utf8(text.into()).ok())
+                    }
+                    (Value::Uint(id), _) => (id, None),
+                    _ => panic!("a row has no id"),
+                };
+                (first + row as u64, change)
+            }));
+            if self.mode.is_leased() {
+                changes.sort_by_key(|(_, (_, value))| value.is_some());
+            }
+            let mut rejected = Vec::new();
+            for (position, change) in changes {
+                if !is_whole {
+                    self.service().admit()?;
+                }
+                let received = Received {
+                    change,
+                    is_snapshot,
+                    is_resync,
+                };
+                let category = self.service().apply(received)?;
+                rejected.extend(category.map(|category| (position, category)));
+                if !is_whole {
+                    self.response().await;
+                }
+            }
+            for (position, category) in rejected {
+                rows.reject(position, category, "as planned").unwrap();
+            }
+            rows.acknowledge(first..first + chunk.rows() as u64);
+        }
+        if self.has_store() {
+            return Ok(());
+        }
+        self.response().await;
+        self.replace(expected.as_deref(), &next).await
+    }
+
+    fn meter(&self) -> Option<Meter> {
+        let sink = self.clone();
+        Some(Arc::new(move || sink.service().traffic))
+    }
+
+    async fn close(&mut self) {}
+}
+
+impl ReadBack for Model {
+    async fn rows(
+        &mut self,
+        _: u32,
+        _: Option<Vec<u8>>,
+        _: u32,
+    ) -> Result<Option<Page>, SinkError> {
+        Ok(None)
+    }
+}
+
+impl CheckpointStore for Model {
+    async fn read(&mut self) -> Result<Option<String>, SinkError> {
+        Ok(self.service().checkpoint.clone())
+    }
+
+    async fn prepare(&mut self, expected: Option<&str>, _: &str) -> Result<(), SinkError> {
+        match self.read().await? {
+            found if found.as_deref() == expected => Ok(()),
+            found => Err(SinkError::Conflict(found)),
+        }
+    }
+
+    async fn replace(&mut self, expected: Option<&str>, next: &str) -> Result<(), SinkError> {
+        self.prepare(expected, next).await?;
+        self.service().checkpoint = Some(next.into());
+        Ok(())
+    }
+
+    async fn remove(&mut self, _: &str) -> Result<(), SinkError> {
+        unreachable!("no test retires its sink")
+    }
+}
