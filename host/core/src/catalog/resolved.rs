@@ -195,7 +195,7 @@ impl ResolvedObject {
     }
 
     /// Builds the [`View`] that a sink sees. With the upsert envelope, an empty `key` defaults to
-    /// [`Self::proved_key`].
+    /// [`Self::proved_key`], or to an added constant column if the object has at most one row.
     ///
     /// # Errors
     /// Returns the same errors as [`Object::view`], or if the object lacks a column that the sink
