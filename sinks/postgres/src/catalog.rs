@@ -5,6 +5,7 @@ use mz_sink_guest::postgres::{Outcome, Statement, Value};
 use serde::Deserialize;
 
 use crate::null_key::CONSTRAINT_PREFIX;
+use crate::soft_delete_record::SoftDeleteRecord;
 use crate::table::Table;
 
 /// Changes whenever one of the relations `w.oids` is altered, or the name `w.name` goes to another
@@ -209,6 +210,9 @@ pub(crate) struct Relation {
     pub references: Vec<Reference>,
     /// Its partitions, including those that this worker has seen removed and not replaced.
     pub partitions: Vec<Partition>,
+    /// What the checkpoint table records about its soft deletes.
+    #[serde(skip)]
+    pub soft_delete_record: Option<SoftDeleteRecord>,
 }
 
 impl Relation {

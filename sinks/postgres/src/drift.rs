@@ -10,7 +10,7 @@ use mz_sink_guest::{Error, Info, Level, Log, Result};
 use crate::catalog::{Column, Fingerprint, Relation};
 use crate::sink::{TableSink, new_tables};
 use crate::table::Table;
-use crate::{fit, mark, staging};
+use crate::{fit, staging};
 
 impl<H: Postgres + Log> TableSink<H> {
     /// Whether the catalog differs from what the sink has last checked.
@@ -90,7 +90,8 @@ impl<H: Postgres + Log> TableSink<H> {
         is_replaced
     }
 
-    /// Finds the tables that have a marker, or that are empty and newer than the last commit.
+    /// Finds the tables that have a marker, that have lost their column for soft deletes, or that are empty
+    /// and newer than the last commit.
     pub(crate) fn find_recreated(&mut self) -> Result {
         let checkpoints = &self.checkpoint.table;
         for (view, table) in self.tables.iter().enumerate() {
@@ -111,7 +112,8 @@ impl<H: Postgres + Log> TableSink<H> {
                 .param(self.checkpoint.marker(&table.name))
                 .param(self.checkpoint.sink_id.as_str())
                 .param(table.sql.as_str());
-            if self.run(statement)?.affected > 0 {
+            let has_lost_marks = self.relations[view].lost_soft_delete_column().is_some();
+            if has_lost_marks || self.run(statement)?.affected > 0 {
                 self.recreated.insert(view);
             }
         }
@@ -128,6 +130,9 @@ impl<H: Postgres + Log> TableSink<H> {
             return Ok(());
         };
         let table = &self.tables[*view];
+        if let Some(column) = self.relations[*view].lost_soft_delete_column() {
+            return Err(self.marks_lost(table, column));
+        }
         Err(changed(&format!(
             "{} or one of its columns or partitions was dropped and created again, so earlier data \
              may be missing. Use `mz-wasm-sink resnapshot` to fill it. If it has all its data, run \
@@ -148,8 +153,9 @@ impl<H: Postgres + Log> TableSink<H> {
 
 /// Whether the table or a column of the sink is no longer the one that the sink has filled.
 fn has_lost_data(table: &Table, old: &Relation, new: &Relation) -> bool {
-    let is_written = |old: &&Column| {
-        table.writes(&old.name) || table.marks_deletes_in(&old.name) && mark::is_soft_delete(old)
+    let is_written = |column: &&Column| {
+        table.writes(&column.name)
+            || table.marks_deletes_in(&column.name) && old.marks_deletes_in(column)
     };
     let mut written = old.columns.iter().filter(is_written);
     old.oid != new.oid

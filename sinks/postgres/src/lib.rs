@@ -55,6 +55,7 @@ mod retire;
 mod schema_change;
 mod sink;
 mod soft_delete;
+mod soft_delete_record;
 mod staging;
 mod statements;
 mod table;

@@ -53,7 +53,7 @@ pub(crate) fn statement(table: &str, column: &Column, ty: &str) -> String {
     )
 }
 
-/// Whether the values of a column mark their rows as deleted.
+/// Whether a column has the mark for soft deletes. See also [`Relation::marks_deletes_in`].
 pub(crate) fn is_soft_delete(column: &Column) -> bool {
     split(column.comment.as_deref(), SOFT_DELETE).is_some()
 }

@@ -109,7 +109,7 @@ impl<H: Postgres + Log> TableSink<H> {
         let columns = found.columns.iter();
         columns
             .filter(|column| !column.is_generated && mark::written_type(column).is_none())
-            .filter(|column| !mark::is_soft_delete(column))
+            .filter(|column| !found.marks_deletes_in(column))
             .map(|column| &column.name)
             .filter(move |name| !is_written(name))
     }

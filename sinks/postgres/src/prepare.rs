@@ -286,12 +286,20 @@ impl<H: Postgres + Log> TableSink<H> {
             let transaction = self.host.begin(&self.config.connection)?;
             // The estimates of recursive queries are high enough for seconds of JIT compilation.
             let no_jit = Statement::new("SET LOCAL jit = off");
-            let mut outcomes =
-                transaction.run_all(vec![no_jit, catalog::look(&self.config.schema, name)])?;
+            let mut statements = vec![no_jit, catalog::look(&self.config.schema, name)];
+            if name != self.config.checkpoint_table {
+                statements.push(self.checkpoint.read_soft_deletes(name));
+            }
             // Dropping the transaction rolls it back without a round trip.
-            Ok(outcomes.pop().unwrap_or_default())
+            transaction.run_all(statements)
         };
-        catalog::found(&look().map_err(of_repeatable)?)
+        let mut outcomes = look().map_err(of_repeatable)?.into_iter().skip(1);
+        let mut found = catalog::found(&outcomes.next().unwrap_or_default())?;
+        if let Some(found) = &mut found {
+            let record = outcomes.next().unwrap_or_default();
+            found.soft_delete_record = record.text().map(serde_json::from_str).transpose()?;
+        }
+        Ok(found)
     }
 
     /// The problem and its remedy, if the role may not create temporary tables.

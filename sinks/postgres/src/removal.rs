@@ -98,12 +98,16 @@ impl<H: Postgres + Log> TableSink<H> {
                 statements.extend(mark::remove_creator(&from, &removed));
             }
             let stem = &name[..name.floor_char_boundary(MAX_STEM)];
-            let to = quoted(&format!(
+            let to = format!(
                 "{stem}{}{}_{}",
                 self.removed_tag(),
                 info.epoch,
                 renames.len() + 1
-            ));
+            );
+            if removed.soft_delete_record.is_some() {
+                statements.push(self.checkpoint.move_soft_deletes(name, &to));
+            }
+            let to = quoted(&to);
             let message = "a view was removed: renaming its table, which you can drop";
             self.host
                 .log(Level::Warn, message, &[("table", &from), ("to", &to)]);

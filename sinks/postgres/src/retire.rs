@@ -10,6 +10,7 @@ use crate::sink::TableSink;
 
 /// An existing table of a current or removed view.
 struct Candidate {
+    name: String,
     sql: String,
     comment: Option<String>,
     /// Why it is not dropped.
@@ -56,6 +57,8 @@ impl<H: Postgres + Log> Retire for TableSink<H> {
                 let message = format!("the owner of the table {} may have changed", table.sql);
                 return Err(Error::retryable("changing", message));
             }
+            let remove = self.checkpoint.remove_soft_deletes(&table.name);
+            transaction.run(Statement::new(remove))?;
         }
         if !tables.is_empty() {
             // All at once, because they can refer to each other.
@@ -87,6 +90,7 @@ impl<H: Postgres + Log> TableSink<H> {
                     .any(|column| !table.writes(column))
             });
             candidates.push(Candidate {
+                name: name.clone(),
                 sql: qualified(schema, name),
                 kept: self.reason_to_keep(name, &found, has_user_columns)?,
                 comment: found.comment,
@@ -99,6 +103,7 @@ impl<H: Postgres + Log> TableSink<H> {
                 && self.look(name)?.is_some()
             {
                 candidates.push(Candidate {
+                    name: name.clone(),
                     sql: qualified(schema, name),
                     comment: None,
                     kept: Some("its view is no longer configured. Drop it yourself if you no longer need it"),

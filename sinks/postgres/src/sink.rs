@@ -125,9 +125,9 @@ impl<H: Postgres + Log> Sink for TableSink<H> {
         self.obstacle = None;
         let has_data = ownership::has_data(&info);
         self.null_keys.clear();
-        // Each table may need a further attempt for its key, and one for soft deletes.
+        // Each table may need a further attempt for its key, and two for soft deletes.
         let (mut reloads, mut own_changes) = (0, 0);
-        while reloads < MAX_RELOADS && own_changes <= 2 * self.tables.len() + MAX_RELOADS {
+        while reloads < MAX_RELOADS && own_changes <= 3 * self.tables.len() + MAX_RELOADS {
             if self.is_migrating() || self.has_altered || self.missing.is_some() {
                 let stored = self.prepare(new_tables(&self.config, &self.views)?)?;
                 if stored.as_deref() != expected {
@@ -135,7 +135,9 @@ impl<H: Postgres + Log> Sink for TableSink<H> {
                 }
             }
             let claims = self.check_ownership(&info, expected, next)?;
-            if has_data && let Some((view, statements)) = self.plan_soft_deletes()? {
+            if has_data && let Some((view, statements)) = self.next_soft_delete_change()? {
+                // The change hides that a column was dropped, so the marker must be stored first.
+                self.require_snapshots(&info, expected)?;
                 self.alter_before_write(view, statements, expected)?;
                 own_changes += 1;
                 continue;
@@ -256,6 +258,11 @@ impl<H: Postgres + Log> TableSink<H> {
         for view in info.snapshot_of.iter().map(|view| *view as usize) {
             if self.recreated.contains(&view) || self.tables[view].ddl.is_some() {
                 work.push(self.checkpoint.unmark(&self.tables[view].name))?;
+            }
+            if !self.relations[view].exists() {
+                // A dropped table of the same name may have left a record.
+                let remove = self.checkpoint.remove_soft_deletes(&self.tables[view].name);
+                work.push(Statement::new(remove))?;
             }
         }
         if let Some(clear) = self

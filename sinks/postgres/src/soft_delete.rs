@@ -1,7 +1,7 @@
 //! Soft deletes: a row that leaves its view stays in its table, and gets the time in one more column.
 //!
-//! Such rows exist nowhere else. The column's comment therefore records what the column is for, so that
-//! they are also safe from a sink that does not have the setting.
+//! Such rows exist nowhere else. The column's comment and [a record](crate::soft_delete_record) therefore
+//! say what the column is for, so that they are also safe from a sink that does not have the setting.
 
 use mz_sink_guest::postgres::{Postgres, Statement};
 use mz_sink_guest::{Error, Log, Result};
@@ -123,14 +123,20 @@ impl<H: Postgres + Log> TableSink<H> {
         let mut planned = None;
         for (view, (table, found)) in self.tables.iter().zip(&self.relations).enumerate() {
             let mut statements = Vec::new();
-            for column in found.columns.iter().filter(|it| mark::is_soft_delete(it)) {
-                if !table.marks_deletes_in(&column.name) {
+            for column in &found.columns {
+                if found.marks_deletes_in(column) && !table.marks_deletes_in(&column.name) {
                     statements.push(self.release_column(table, column)?);
                 }
             }
             if let Some(wanted) = table.soft_delete.as_ref().filter(|_| found.exists()) {
                 match found.column(&wanted.name) {
                     Some(column) if mark::is_soft_delete(column) => {}
+                    // The comment was replaced. The record suffices if the role may not restore the mark.
+                    Some(column) if found.marks_deletes_in(column) => {
+                        let comment = column.comment.as_deref();
+                        let restore = mark::set_soft_delete(&table.sql, &column.name, comment);
+                        statements.extend(found.is_owned.then_some(restore));
+                    }
                     Some(column) => statements.push(self.take_column(table, column)?),
                     None => {
                         let (table_sql, name) = (&table.sql, &wanted.sql);
@@ -177,8 +183,8 @@ impl<H: Postgres + Log> TableSink<H> {
 
     /// Whether a table has rows that are marked as deleted, whatever the settings are now.
     pub(crate) fn has_marked_rows(&self, table: &str, found: &Relation) -> Result<bool> {
-        for column in found.columns.iter().filter(|it| mark::is_soft_delete(it)) {
-            if self.has_values(table, column)? {
+        for column in &found.columns {
+            if found.marks_deletes_in(column) && self.has_values(table, column)? {
                 return Ok(true);
             }
         }

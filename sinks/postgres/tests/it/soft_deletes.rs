@@ -11,6 +11,8 @@ use crate::world::{Outcome, World, defaults, permanent};
 
 const COLUMNS: &str = "id integer, v text";
 const ALL: &str = "SELECT id, v, gone IS NOT NULL FROM t ORDER BY id";
+const RECORDS: &str = "SELECT sink_id FROM mz_wasm_sink WHERE sink_id <> 'test'";
+const COMMENT: &str = "COMMENT ON COLUMN t.gone IS 'mine'";
 
 fn soft() -> Value {
     json!({ "soft_delete_column": "gone", "on_violation": "reject" })
@@ -22,6 +24,18 @@ fn archive() -> World {
     world.deploy(&["0 + 1|a"]).unwrap();
     assert_eq!(world.query(ALL), ["1|a|f", "2|b|t"]);
     world
+}
+
+impl World {
+    /// Follows the advice for a snapshot that is refused because it could overwrite marked rows.
+    fn accept_new_key(&mut self, rows: &[&str]) {
+        let (code, text) = permanent(self.deploy(rows));
+        assert!(
+            code == "marked-rows" && text.contains("another key"),
+            "{text}"
+        );
+        self.follow_advice(&text);
+    }
 }
 
 fn diagnose(world: &World) -> Outcome<Vec<String>> {
@@ -218,11 +232,13 @@ fn retire_keeps_a_table_until_its_marked_rows_are_purged() {
 fn a_changed_key_or_type_keeps_the_marked_rows_or_stops() {
     let mut world = archive();
     world.views = vec![view("t", COLUMNS, &["v"])];
+    world.accept_new_key(&["0 + 3|c"]);
     world.deploy(&["0 + 3|c"]).unwrap();
     let rows = ["1|a|t", "2|b|t", "3|c|f"];
     assert_eq!(world.query(ALL), rows);
 
     world.views = t("k integer, id integer, v text");
+    world.accept_new_key(&["0 + 5|3|c"]);
     let (code, text) = permanent(world.deploy(&["0 + 5|3|c"]));
     assert!(
         code == "ddl-refused" && text.contains("keeps deleted rows"),
@@ -272,4 +288,142 @@ fn check_gives_the_partial_index_for_a_constraint_that_marked_rows_would_block()
         world.write(&["0 - 1|NULL", "0 + 2|a"]).unwrap();
         assert_eq!(world.query(ALL), ["1|a|t", "2|a|f"]);
     }
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_column_of_marks_that_is_dropped_between_two_runs_needs_a_snapshot() {
+    for (change, config, rows) in [
+        ("DROP gone", soft(), 2),
+        ("DROP gone, ADD gone timestamptz", soft(), 2),
+        ("DROP gone", defaults(), 1),
+    ] {
+        let mut world = archive();
+        world.run(&format!("ALTER TABLE t {change}"));
+        world.config = config;
+        for _ in 0..2 {
+            world.start().unwrap();
+            let (code, text) = permanent(world.write(&["0 + 3|c"]));
+            assert!(
+                code == "table-changed" && text.contains("resnapshot"),
+                "{text}"
+            );
+        }
+        world.deploy(&["0 + 1|a"]).unwrap();
+        world.start().unwrap();
+        world.write(&["0 + 1|b"]).unwrap();
+        assert_eq!(world.read_back(0, 9), [json!({ "id": 1, "v": "b" })]);
+        assert_eq!(world.query("TABLE t").len(), rows, "{change}");
+    }
+
+    let mut world = archive();
+    world.run("DELETE FROM t WHERE gone IS NOT NULL; ALTER TABLE t DROP gone");
+    world.start().unwrap();
+    let (_, text) = permanent(world.write(&["0 - 1|NULL"]));
+    world.follow_advice(&text);
+    world.start().unwrap();
+    world.write(&["0 - 1|NULL"]).unwrap();
+    assert_eq!(world.query(ALL), ["1|a|t"]);
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_renamed_column_keeps_its_marks_without_a_snapshot() {
+    let mut world = archive();
+    world.run("ALTER TABLE t RENAME gone TO left_at");
+    world.config["soft_delete_column"] = "left_at".into();
+    world.start().unwrap();
+    world.write(&["0 + 3|c"]).unwrap();
+    assert_eq!(
+        world.query("SELECT id FROM t WHERE left_at IS NOT NULL"),
+        ["2"]
+    );
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_replaced_comment_gets_its_mark_back_if_the_role_owns_the_table() {
+    for (is_owner, comment) in [
+        (true, "mine (soft deletes of mz-wasm-sink)"),
+        (false, "mine"),
+    ] {
+        let mut world = archive();
+        world.run(COMMENT);
+        if !is_owner {
+            world.disown();
+        }
+        world.start().unwrap();
+        world.write(&["0 + 3|c"]).unwrap();
+        assert_eq!(world.query(ALL), ["1|a|f", "2|b|t", "3|c|f"]);
+        assert_eq!(
+            world.query("SELECT col_description('t'::regclass, 3)"),
+            [comment]
+        );
+    }
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn marked_rows_stay_protected_after_the_comment_is_replaced() {
+    for (sink_id, config) in [
+        ("test", defaults()),
+        ("test", json!({ "soft_delete_column": "other" })),
+        ("successor", json!({ "on_existing": "replace" })),
+    ] {
+        let mut world = archive();
+        world.run(COMMENT);
+        (world.sink_id, world.config) = (sink_id, config);
+        let (code, text) = permanent(world.deploy(&["0 + 1|c"]));
+        assert_eq!(code, "marked-rows");
+        assert_eq!(world.query(ALL), ["1|a|f", "2|b|t"]);
+        world.follow_advice(&text);
+        world.deploy(&["0 + 1|c"]).unwrap();
+    }
+
+    // The table of a removed view has another name.
+    let mut world = archive();
+    world.run(COMMENT);
+    world.views = vec![view("u", COLUMNS, &["id"])];
+    world.deploy(&[]).unwrap();
+    world.deploy(&[]).unwrap();
+    assert!(world.retire("test", false).contains("marked as deleted"));
+    let records = world.query(RECORDS);
+    assert!(
+        matches!(&records[..], [id] if id.contains("t_removed_")),
+        "{records:?}"
+    );
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn the_record_of_a_dropped_table_does_not_apply_to_its_replacement() {
+    let mut world = archive();
+    assert_eq!(world.query(RECORDS), ["soft deletes of t"]);
+    world.run("DROP TABLE t");
+    world.config = defaults();
+    world.deploy(&["0 + 1|a"]).unwrap();
+    world.write(&["0 + 2|b"]).unwrap();
+    assert_eq!(world.query(RECORDS), [""; 0]);
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_changed_key_overwrites_a_marked_row_only_with_the_consent_of_the_user() {
+    for sink_id in ["test", "successor"] {
+        let mut world = archive();
+        world.run("ALTER TABLE t ADD UNIQUE (v)");
+        world.config["on_existing"] = "replace".into();
+        (world.sink_id, world.views) = (sink_id, vec![view("t", COLUMNS, &["v"])]);
+        assert_eq!(permanent(world.deploy(&["0 + 5|b"])).0, "marked-rows");
+        assert_eq!(world.query(ALL), ["1|a|f", "2|b|t"]);
+        world.accept_new_key(&["0 + 5|b"]);
+        world.deploy(&["0 + 5|b"]).unwrap();
+        assert_eq!(world.query(ALL), ["1|a|t", "5|b|f"]);
+    }
+
+    // Rows that differ in `id` also differ in a key that includes it.
+    let mut world = archive();
+    world.views = vec![view("t", COLUMNS, &["v", "id"])];
+    world.deploy(&["0 + 5|b"]).unwrap();
+    assert_eq!(world.query(ALL), ["1|a|t", "2|b|t", "5|b|f"]);
 }

@@ -1,0 +1,155 @@
+//! The row of the checkpoint table that records the [soft deletes](crate::soft_delete) of a table.
+//!
+//! The mark in the column's comment disappears with the column, and with any new comment. The record
+//! survives both. It is written before the first row is marked, and belongs to the table rather than to a
+//! sink, so it also protects the marked rows from a successor.
+
+use mz_sink_guest::postgres::{Postgres, Statement};
+use mz_sink_guest::{Error, Log, Result};
+use serde::{Deserialize, Serialize};
+
+use crate::catalog::{Column, Relation};
+use crate::checkpoint::Checkpoint;
+use crate::mark;
+use crate::names::{literal, quoted};
+use crate::sink::TableSink;
+use crate::table::Table;
+
+/// How the deleted rows of a table are marked.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct SoftDeleteRecord {
+    column: String,
+    /// The column's [number](Column::number), which tells it from a later column of the same name.
+    number: i16,
+    /// The key of the view, which identifies the marked rows. Empty for a view without a key.
+    key: Vec<String>,
+}
+
+impl SoftDeleteRecord {
+    /// Whether rows that differ under the recorded key also differ under `key`.
+    fn stays_distinct_under(&self, key: &[String]) -> bool {
+        key.is_empty() || !self.key.is_empty() && self.key.iter().all(|name| key.contains(name))
+    }
+}
+
+impl Relation {
+    /// Whether the values of a column mark their rows as deleted, whatever the settings are now.
+    pub fn marks_deletes_in(&self, column: &Column) -> bool {
+        let is_recorded = |record: &SoftDeleteRecord| {
+            // A column is released in its comment first, and in the record afterwards.
+            record.column == column.name && mark::written_type(column).is_none()
+        };
+        mark::is_soft_delete(column) || self.unconfirmed_record().is_some_and(is_recorded)
+    }
+
+    /// The name of the column for soft deletes, if it was dropped. Marked rows then look like the view's.
+    pub fn lost_soft_delete_column(&self) -> Option<&str> {
+        let record = self.unconfirmed_record()?;
+        let number = self.column(&record.column).map(|column| column.number);
+        (number != Some(record.number)).then_some(&record.column)
+    }
+
+    /// The record, unless a comment has the mark. Only a comment follows its column through a rename or a
+    /// dump.
+    fn unconfirmed_record(&self) -> Option<&SoftDeleteRecord> {
+        let has_mark = self.columns.iter().any(mark::is_soft_delete);
+        self.soft_delete_record.as_ref().filter(|_| !has_mark)
+    }
+}
+
+impl Checkpoint {
+    /// Reads the record of a table as JSON. No row: there is none.
+    pub fn read_soft_deletes(&self, table: &str) -> Statement {
+        let sql = format!("SELECT checkpoint FROM {} WHERE sink_id = $1", self.table);
+        Statement::new(sql).param(row_id(table))
+    }
+
+    fn set_soft_deletes(&self, table: &str, record: &SoftDeleteRecord) -> Result<String> {
+        Ok(format!(
+            "INSERT INTO {} (sink_id, checkpoint) VALUES ({}, {}) \
+             ON CONFLICT (sink_id) DO UPDATE SET checkpoint = excluded.checkpoint",
+            self.table,
+            literal(&row_id(table)),
+            literal(&serde_json::to_string(record)?)
+        ))
+    }
+
+    /// The statement that lets a record follow its renamed table.
+    pub fn move_soft_deletes(&self, from: &str, to: &str) -> String {
+        let (from, to) = (literal(&row_id(from)), literal(&row_id(to)));
+        let table = &self.table;
+        format!("UPDATE {table} SET sink_id = {to} WHERE sink_id = {from}")
+    }
+
+    /// The statement that removes the record of a table.
+    pub fn remove_soft_deletes(&self, table: &str) -> String {
+        let id = literal(&row_id(table));
+        format!("DELETE FROM {} WHERE sink_id = {id}", self.table)
+    }
+}
+
+fn row_id(table: &str) -> String {
+    format!("soft deletes of {table}")
+}
+
+impl<H: Postgres + Log> TableSink<H> {
+    /// Returns the first view whose table or record has to change before rows are written, with the
+    /// statements. Fails if a changed key would let rows of the view overwrite other, marked rows.
+    pub(crate) fn next_soft_delete_change(&self) -> Result<Option<(usize, Vec<String>)>> {
+        if let Some(planned) = self.plan_soft_deletes()? {
+            return Ok(Some(planned));
+        }
+        for (at, (table, found)) in self.tables.iter().zip(&self.relations).enumerate() {
+            let (view, setting) = (&self.views[at], table.soft_delete.as_ref());
+            let column = setting.and_then(|setting| found.column(&setting.name));
+            let wanted = column.map(|column| SoftDeleteRecord {
+                column: column.name.clone(),
+                number: column.number,
+                key: Vec::from_iter(view.key.iter().map(|at| view.columns[*at].name.clone())),
+            });
+            if wanted == found.soft_delete_record {
+                continue;
+            }
+            let Some(wanted) = wanted else {
+                let remove = self.checkpoint.remove_soft_deletes(&table.name);
+                return Ok(Some((at, vec![remove])));
+            };
+            let set = self.checkpoint.set_soft_deletes(&table.name, &wanted)?;
+            if let Some(old) = &found.soft_delete_record
+                && !old.stays_distinct_under(&wanted.key)
+                && self.has_marked_rows(&table.sql, found)?
+            {
+                return Err(key_changed(table, &wanted, &set));
+            }
+            return Ok(Some((at, vec![set])));
+        }
+        Ok(None)
+    }
+
+    /// The error for a table that needs a snapshot because its `column` for soft deletes was dropped.
+    pub(crate) fn marks_lost(&self, table: &Table, column: &str) -> Error {
+        let message = format!(
+            "the column {} of the table {} was dropped, so the rows that it marked as deleted look like rows \
+             of the view. Use `mz-wasm-sink resnapshot`, which marks them again if `soft_delete_column` is \
+             set, and otherwise deletes them. If no row was marked, run {} OR sink_id = {}",
+            quoted(column),
+            table.sql,
+            self.checkpoint.remove_soft_deletes(&table.name),
+            literal(&self.checkpoint.marker(&table.name))
+        );
+        Error::permanent("table-changed", message)
+    }
+}
+
+fn key_changed(table: &Table, wanted: &SoftDeleteRecord, accept: &str) -> Error {
+    let message = format!(
+        "the table {0} has rows that were marked as deleted under another key, and a different row with the \
+         same ({1}) would overwrite one of them for good. Restore the key, or copy those rows to another \
+         table and purge them with DELETE FROM {0} WHERE {2} IS NOT NULL. To keep them here and allow that \
+         they are overwritten, run {accept}",
+        table.sql,
+        table.key_sql(),
+        quoted(&wanted.column)
+    );
+    Error::permanent("marked-rows", message)
+}
