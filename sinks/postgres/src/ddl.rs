@@ -10,6 +10,7 @@ use crate::form::{Form, is_record};
 use crate::names::quoted;
 use crate::null_key::{NullKey, primary_key_on_key};
 use crate::schema_change::Ddl;
+use crate::soft_delete::SoftDelete;
 use crate::table::{COUNT, ROW_ID, Table};
 use crate::{fit, mark};
 
@@ -323,10 +324,19 @@ impl Planner<'_> {
         ))? {
             return Ok(());
         }
+        // The sink would give a renamed key column its name back.
+        let remedy = if self.key().contains(&old.name) {
+            let view = &self.table.view;
+            format!("this table as it is, set another `name` in [sink.tables.{view:?}]")
+        } else {
+            format!(
+                "the values in another column, run ALTER TABLE {table} RENAME {current} TO {kept}"
+            )
+        };
         let message = format!(
             "the column {current} of the table {table} has values that its new type {to} cannot hold, and \
              rows that are marked as deleted would lose them for good. Delete or correct those rows, or to \
-             keep the values in another column, run ALTER TABLE {table} RENAME {current} TO {kept}"
+             keep {remedy}"
         );
         Err(Error::permanent("marked-rows", message))
     }
@@ -398,11 +408,11 @@ impl Planner<'_> {
             obsolete.extend(columns);
             self.keep_replica_identity()?;
         }
-        // Old rows may violate the new key. They are deleted unless that would lose application data,
-        // which includes the column for soft deletes.
+        // Old rows may violate the new key. They are deleted unless that would lose application data.
         let is_derived = self.relation.columns.iter().all(|column| {
             column.is_generated
                 || self.table.writes(&column.name)
+                || self.table.marks_deletes_in(&column.name)
                 || obsolete.contains(&column.name)
                 || mark::written_type(column).is_some()
         });
@@ -410,11 +420,19 @@ impl Planner<'_> {
             return Ok(());
         }
         if !is_derived || !self.relation.references.is_empty() || self.relation.is_inherited {
-            return self.require_key_values();
+            return self.require_key_values(None);
+        }
+        let mut delete = format!("DELETE FROM {}", self.table.sql);
+        if let Some(marks) = &self.table.soft_delete {
+            self.require_key_values(Some(marks))?;
+            // A row with a value for the new key stays, so that the snapshot can mark it.
+            delete += &format!(" WHERE {} IS NULL", marks.sql);
+            if key.iter().all(|name| self.relation.column(name).is_some()) {
+                delete += &format!(" AND num_nulls({}) > 0", self.table.key_sql());
+            }
         }
         // A published table refuses a DELETE while it has no primary key.
-        self.statements
-            .insert(before_drop, format!("DELETE FROM {}", self.table.sql));
+        self.statements.insert(before_drop, delete);
         Ok(())
     }
 
@@ -443,7 +461,8 @@ impl Planner<'_> {
     }
 
     /// Stops if rows that must stay have no value for the new key. Only the user knows which they are.
-    fn require_key_values(&self) -> Result {
+    /// With `marks`, only the rows that are marked in that column must stay.
+    fn require_key_values(&self, marks: Option<&SoftDelete>) -> Result {
         let (table, key) = (&self.table.sql, self.key());
         let (mut values, mut statements) = (Vec::new(), Vec::new());
         for new in self
@@ -471,19 +490,30 @@ impl Planner<'_> {
             // Without the mark, the values that the user fills in would count as the application's.
             statements.push(mark::statement(table, &column, &column.ty.sql()));
         }
-        let values = values.join(", ");
+        let mut lacks_key = format!("num_nulls({}) > 0", values.join(", "));
+        if let Some(marks) = marks {
+            lacks_key += &format!(" AND {} IS NOT NULL", marks.sql);
+        }
         if (self.holds)(format!(
-            "SELECT NOT EXISTS (SELECT FROM {table} WHERE num_nulls({values}) > 0)"
+            "SELECT NOT EXISTS (SELECT FROM {table} WHERE {lacks_key})"
         ))? {
             return Ok(());
         }
-        let reason = match self.table.soft_delete {
-            Some(_) => "keeps deleted rows",
-            None => "has application columns or is referenced",
+        let (reason, rows) = match marks {
+            Some(_) => ("keeps deleted rows", "marked rows"),
+            None => ("has application columns or is referenced", "rows"),
         };
+        let mut remedy = "set their key with UPDATE after you run";
+        if let Some(SoftDelete { sql, .. }) = marks.filter(|_| self.table.is_counted) {
+            // Only the sink can compute a digest, but any unique value keeps a marked row.
+            remedy = "run";
+            statements.push(format!(
+                "UPDATE {table} SET {ROW_ID} = gen_random_uuid() WHERE {ROW_ID} IS NULL AND {sql} IS NOT NULL"
+            ));
+        }
         let message = format!(
-            "the table {table} {reason}, and has rows without a value for \
-             the new key ({}). Either delete these rows, or set their key with UPDATE after you run {};",
+            "the table {table} {reason}, and has {rows} without a value for \
+             the new key ({}). Either delete these rows, or {remedy} {};",
             self.table.key_sql(),
             statements.join("; ")
         );

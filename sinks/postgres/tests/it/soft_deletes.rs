@@ -427,3 +427,59 @@ fn a_changed_key_overwrites_a_marked_row_only_with_the_consent_of_the_user() {
     world.deploy(&["0 + 5|b"]).unwrap();
     assert_eq!(world.query(ALL), ["1|a|t", "2|b|t", "5|b|f"]);
 }
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn without_marked_rows_a_new_key_can_be_null_missing_or_absent() {
+    let rows = ["0 + 1|a", "0 + 2|NULL", "0 + 3|c"];
+    for (columns, key, snapshot, expected) in [
+        (
+            COLUMNS,
+            &["v"][..],
+            &rows[..2],
+            &["1|a|f", "2|NULL|f", "3|c|t"][..],
+        ),
+        (COLUMNS, &[], &rows, &["1|a|f", "2|NULL|f", "3|c|f"]),
+        (
+            "id integer, v text, k integer",
+            &["k"],
+            &["0 + 1|a|7"],
+            &["1|a|f"],
+        ),
+    ] {
+        let mut world = deployed(t(COLUMNS), soft(), &rows);
+        world.views = vec![view("t", columns, key)];
+        world.deploy(snapshot).unwrap();
+        assert_eq!(world.query(ALL), expected, "{key:?}");
+    }
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn the_advice_keeps_marked_rows_when_the_view_loses_its_key() {
+    let mut world = archive();
+    world.views = vec![view("t", COLUMNS, &[])];
+    let (code, text) = permanent(world.deploy(&["0 + 1|a"]));
+    assert_eq!(code, "ddl-refused");
+    world.follow_advice(&text);
+    world.deploy(&["0 + 1|a"]).unwrap();
+    assert_eq!(world.query(ALL), ["1|a|f", "2|b|t"]);
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_key_column_that_cannot_get_its_new_type_is_not_advised_to_be_renamed() {
+    let mut world = deployed(t("id text, v text"), soft(), &["0 + a1|a", "0 + 2|b"]);
+    let (code, text) = permanent(world.swap(COLUMNS, &["0 + 2|b"]));
+    assert_eq!(code, "marked-rows");
+    assert!(
+        text.contains("another `name`") && !text.contains("RENAME"),
+        "{text}"
+    );
+    world.config["tables"]["t"]["name"] = "u".into();
+    world.deploy(&["0 + 2|b"]).unwrap();
+    assert_eq!(
+        world.query("SELECT id FROM t ORDER BY v; SELECT id FROM u"),
+        ["a1", "2", "2"]
+    );
+}
