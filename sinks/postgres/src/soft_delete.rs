@@ -18,7 +18,7 @@ pub(crate) const TYPE: &str = "timestamp with time zone";
 
 /// The unique indexes and exclusion constraints of the table `$1` that also cover the rows with a value
 /// in the column `$2`. Each comes with its columns, and with the statements that make it partial, if
-/// the server allows them.
+/// the server allows them. Only an exclusion constraint can be both partial and deferrable.
 const FULL_INDEXES: &str = "
 SELECT json_agg(json_build_array(x.indexrelid::regclass::text,
   ARRAY(SELECT attname FROM pg_catalog.pg_attribute
@@ -26,12 +26,20 @@ SELECT json_agg(json_build_array(x.indexrelid::regclass::text,
   x.indexprs IS NOT NULL,
   CASE WHEN x.indisunique AND NOT x.indisprimary AND NOT x.indisreplident AND NOT EXISTS (
     SELECT FROM pg_catalog.pg_constraint WHERE conindid = x.indexrelid AND contype = 'f')
-  THEN concat(
+  THEN CASE WHEN x.indimmediate THEN concat(
     CASE WHEN k.oid IS NULL THEN 'DROP INDEX ' || x.indexrelid::regclass
       ELSE format('ALTER TABLE %s DROP CONSTRAINT %I', $1::text, k.conname) END,
     '; ', replace(pg_get_indexdef(x.indexrelid), ' ON ONLY ', ' ON '),
     CASE WHEN x.indpred IS NULL THEN ' WHERE ' ELSE ' AND ' END, quote_ident($2::text), ' IS NULL')
-  END) ORDER BY x.indexrelid)::text
+  WHEN pg_get_constraintdef(k.oid) NOT LIKE 'UNIQUE NULLS NOT DISTINCT%'
+    AND (SELECT relkind FROM pg_catalog.pg_class WHERE oid = x.indrelid) = 'r'
+  THEN format(
+    'ALTER TABLE %s DROP CONSTRAINT %2$I, ADD CONSTRAINT %2$I EXCLUDE (%3$s) WHERE (%4$I IS NULL) DEFERRABLE%5$s',
+    $1::text, k.conname,
+    (SELECT string_agg(pg_get_indexdef(x.indexrelid, n, false) || ' WITH =', ', ' ORDER BY n)
+      FROM generate_series(1, x.indnkeyatts::int) n),
+    $2::text, CASE WHEN k.condeferred THEN ' INITIALLY DEFERRED' END)
+  END END) ORDER BY x.indexrelid)::text
 FROM pg_catalog.pg_index x
 LEFT JOIN pg_catalog.pg_constraint k ON k.conindid = x.indexrelid AND k.contype = 'u'
 WHERE x.indrelid = to_regclass($1::text) AND (x.indisunique OR x.indisexclusion) AND NOT EXISTS (
@@ -220,9 +228,10 @@ impl<H: Postgres + Log> TableSink<H> {
                     Some(statements) => format!("run {}{statements}", add.unwrap_or_default()),
                     None => format!("replace it by one with WHERE ({sql} IS NULL)"),
                 };
+                // `check` shows what follows the first semicolon as the remedy.
                 warnings.push(format!(
                     "the constraint {index} of the table {} also covers the rows that are marked as \
-                     deleted, so it refuses a row that takes the values of one: {remedy}",
+                     deleted, so it refuses a row that takes the values of one; {remedy}",
                     table.sql
                 ));
             }

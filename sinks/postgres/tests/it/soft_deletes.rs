@@ -274,6 +274,7 @@ fn a_dropped_column_of_marks_needs_a_snapshot() {
 fn check_gives_the_partial_index_for_a_constraint_that_marked_rows_would_block() {
     for constraint in [
         "ALTER TABLE t ADD UNIQUE (v)",
+        "ALTER TABLE t ADD UNIQUE (v) DEFERRABLE",
         "CREATE UNIQUE INDEX ON t (lower(v)) WHERE id > 0 OR id < 0",
     ] {
         let before = format!(
@@ -282,7 +283,8 @@ fn check_gives_the_partial_index_for_a_constraint_that_marked_rows_would_block()
         let mut world = World::new(t(COLUMNS), soft(), &before);
         let warnings = diagnose(&world).unwrap();
         assert_eq!(warnings.len(), 1, "{warnings:?}");
-        world.follow_advice(&warnings[0]);
+        let (_, remedy) = warnings[0].split_once("; ").unwrap();
+        world.run(remedy.strip_prefix("run ").unwrap());
         assert_eq!(diagnose(&world).unwrap(), [""; 0]);
         world.deploy(&["0 + 1|a"]).unwrap();
         world.write(&["0 - 1|NULL", "0 + 2|a"]).unwrap();
@@ -482,4 +484,22 @@ fn a_key_column_that_cannot_get_its_new_type_is_not_advised_to_be_renamed() {
         world.query("SELECT id FROM t ORDER BY v; SELECT id FROM u"),
         ["a1", "2", "2"]
     );
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn rows_can_still_exchange_values_after_the_advice_for_a_deferrable_constraint() {
+    for timing in ["DEFERRABLE", "DEFERRABLE INITIALLY DEFERRED"] {
+        let before = format!(
+            "CREATE TABLE t (id int PRIMARY KEY, v varchar(9) NOT NULL, \"N\" int DEFAULT 0, UNIQUE (v, \"N\") {timing})"
+        );
+        let mut world = World::new(t(COLUMNS), soft(), &before);
+        let warning = diagnose(&world).unwrap().remove(0);
+        let exclude = format!("EXCLUDE (v WITH =, \"N\" WITH =) WHERE (gone IS NULL) {timing}");
+        assert!(warning.ends_with(&exclude), "{warning}");
+        world.follow_advice(&warning);
+        world.deploy(&["0 + 1|a", "0 + 2|b"]).unwrap();
+        world.write(&["0 + 1|b", "0 + 2|a"]).unwrap();
+        assert_eq!(world.query(ALL), ["1|b|f", "2|a|f"]);
+    }
 }
