@@ -234,6 +234,14 @@ impl Relation {
         self.columns.iter().find(|column| column.name == name)
     }
 
+    /// The kind of constraint that a further key can have.
+    pub fn key_kind(&self) -> &'static str {
+        match self.primary_key {
+            Some(_) => "UNIQUE",
+            None => "PRIMARY KEY",
+        }
+    }
+
     /// Returns a `BEFORE INSERT` row trigger that an `UPDATE` would not run.
     pub fn insert_only_trigger(&self) -> Option<&Trigger> {
         let mut triggers = self.triggers.iter();

@@ -536,11 +536,7 @@ impl Planner<'_> {
     }
 
     fn add_key(&mut self) {
-        let kind = if self.relation.primary_key.is_some() {
-            "UNIQUE"
-        } else {
-            "PRIMARY KEY"
-        };
+        let kind = self.relation.key_kind();
         self.alter(&format!("ADD {}", self.table.key_constraint(kind)));
         self.relation.indexes.append(&mut self.model.indexes);
     }

@@ -1,13 +1,17 @@
 //! Whether a table that exists can hold a view. If not, the error says what to do.
 
-use mz_sink_guest::{ColumnType, Error};
+use mz_sink_guest::{ColumnType, Error, View};
 
 use crate::catalog::{self, Relation};
 use crate::conversion::Conversion;
 use crate::deferred::Deferred;
 use crate::form::Form;
 use crate::names::quoted;
+use crate::null_key::drop_not_null;
 use crate::table::{Column, Room, Source, Table};
+
+/// The constant column that the host adds as the key of a view with at most one row.
+const SINGLETON_KEY: &str = "mz_singleton";
 
 /// A table and what it can be used for.
 pub(crate) enum Fit {
@@ -19,7 +23,7 @@ pub(crate) enum Fit {
 }
 
 /// Checks a table, and notes what its columns and constraints mean for writes.
-pub(crate) fn check(table: &mut Table, found: &Relation) -> Result<Fit, Error> {
+pub(crate) fn check(table: &mut Table, view: &View, found: &Relation) -> Result<Fit, Error> {
     let remedy = format!("set another `name` in [sink.tables.{:?}]", table.view);
     check_relation(&table.sql, found, &remedy)?;
     if found.is_inherited {
@@ -28,10 +32,14 @@ pub(crate) fn check(table: &mut Table, found: &Relation) -> Result<Fit, Error> {
     if let Some(column) = &mut table.soft_delete {
         column.check(&table.sql, found)?;
     }
+    let has_constant_key = matches!(view.key[..], [at] if view.columns[at].name == SINGLETON_KEY);
     let mut missing = Vec::new();
     for (at, column) in table.columns.iter_mut().enumerate() {
         match found.column(&column.name) {
             Some(there) => check_column(&table.sql, column, there, table.key.contains(&at))?,
+            None if has_constant_key && table.key == [at] => {
+                missing.push(format!("{} {} DEFAULT 1", column.sql, column.sql_type));
+            }
             None if column.is_derived => {
                 missing.push(format!("{} {}", column.sql, column.declared_type));
             }
@@ -42,13 +50,23 @@ pub(crate) fn check(table: &mut Table, found: &Relation) -> Result<Fit, Error> {
         if let Err(error) = table.check_system_columns() {
             return Ok(Fit::MissingColumns(error));
         }
+        let mut actions = format!("ADD COLUMN {}", missing.join(", ADD COLUMN "));
+        if table
+            .key_columns()
+            .any(|key| found.column(&key.name).is_none())
+        {
+            if has_constant_key
+                && let Some(error) = lacks_constant_key(table, view, found, &actions)
+            {
+                return Ok(Fit::MissingColumns(error));
+            }
+            // Unlike a primary key, this also works if the table has rows or a primary key.
+            actions += &format!(", ADD UNIQUE ({})", table.key_sql());
+        }
         let message = format!(
-            "the table {} lacks columns of the view {:?}: run ALTER TABLE {} ADD COLUMN {}. If the \
+            "the table {} lacks columns of the view {:?}: run ALTER TABLE {} {actions}. If the \
              sink has already written rows, also run `mz-wasm-sink resnapshot` to fill these columns",
-            table.sql,
-            table.view,
-            table.sql,
-            missing.join(", ADD COLUMN ")
+            table.sql, table.view, table.sql
         );
         return Ok(Fit::MissingColumns(misfit(message)));
     }
@@ -81,6 +99,37 @@ pub(crate) fn check(table: &mut Table, found: &Relation) -> Result<Fit, Error> {
         table.deferred = Deferred::all(found);
     }
     Ok(Fit::Good)
+}
+
+/// The error for a view with the constant key, if the primary key of its table is on columns of the view.
+/// `add_columns` has the actions that add the missing columns.
+fn lacks_constant_key(
+    table: &Table,
+    view: &View,
+    found: &Relation,
+    add_columns: &str,
+) -> Option<Error> {
+    let (constraint, columns) = found.primary_key.as_ref()?;
+    let in_view = |name: &String| {
+        let at = table
+            .columns
+            .iter()
+            .position(|column| column.name == *name)?;
+        Some(view.columns.get(at)?.name.as_str())
+    };
+    let own_key = columns.iter().map(in_view).collect::<Option<Vec<_>>>()?;
+    let nullable = columns.iter().map(|name| drop_not_null(&quoted(name)));
+    let (sql, key) = (&table.sql, table.key_sql());
+    Some(misfit(format!(
+        "the view {:?} has at most one row and the constant key {key}, which the table {sql} lacks. To keep \
+         the table as it is, pass --key {} or set that key in the configuration. To update one lasting row, \
+         whose values can be NULL, run ALTER TABLE {sql} DROP CONSTRAINT {}, {}, {add_columns}, \
+         ADD PRIMARY KEY ({key})",
+        table.view,
+        own_key.join(","),
+        quoted(constraint),
+        Vec::from_iter(nullable).join(", ")
+    )))
 }
 
 /// Checks that an insert can fill a column that the sink does not write.
@@ -287,13 +336,14 @@ fn check_key(table: &mut Table, found: &Relation) -> Result<(), Error> {
         return Ok(());
     }
     let names = table.key_sql();
+    let kind = found.key_kind();
     let partitioned = match found.kind {
         'p' => " (a partitioned table needs its partition columns in the key of the view, too)",
         _ => "",
     };
     Err(misfit(format!(
         "the table {} has no non-deferrable primary key or unique constraint on exactly ({names}): \
-         run ALTER TABLE {} ADD PRIMARY KEY ({names}){partitioned}",
+         run ALTER TABLE {} ADD {kind} ({names}){partitioned}",
         table.sql, table.sql
     )))
 }

@@ -154,6 +154,6 @@ pub(crate) fn primary_key_on_key<'a>(table: &Table, found: &'a Relation) -> Opti
     (is_key && !name.starts_with(CONSTRAINT_PREFIX)).then_some(name)
 }
 
-fn drop_not_null(column: &str) -> String {
+pub(crate) fn drop_not_null(column: &str) -> String {
     format!("ALTER COLUMN {column} DROP NOT NULL")
 }

@@ -99,7 +99,7 @@ impl<H: Postgres + Log> TableSink<H> {
             let is_changing = former
                 .iter()
                 .any(|former| former.name == view.name && !former.is_current(view));
-            match fit::check(table, found)
+            match fit::check(table, view, found)
                 .and_then(|fit| self.check_conversions(table).map(|()| fit))
             {
                 Ok(Fit::Good) => {}

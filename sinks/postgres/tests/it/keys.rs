@@ -196,3 +196,32 @@ fn a_column_with_the_name_of_a_system_column_needs_a_rename() {
         }
     }
 }
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_total_gets_one_statement_for_a_table_whose_primary_key_is_its_value() {
+    let views = vec![view(
+        "t",
+        "total bigint, mz_singleton integer",
+        &["mz_singleton"],
+    )];
+    let before = "CREATE TABLE t (total bigint PRIMARY KEY); INSERT INTO t VALUES (7)";
+    let mut world = World::new(views, json!({ "on_existing": "replace" }), before);
+    let (_, message) = permanent(world.start());
+    assert!(message.contains("--key total "), "{message}");
+    world.follow_advice(&message);
+    world.deploy(&["0 + NULL|1"]).unwrap();
+    assert_eq!(world.query("TABLE t"), ["NULL|1"]);
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn the_advice_for_a_missing_key_works_at_once_beside_another_primary_key() {
+    for columns in ["v text", "k int, v text"] {
+        let before = format!("CREATE TABLE t (own serial PRIMARY KEY, {columns})");
+        let mut world = World::new(t("k integer, v text"), defaults(), &before);
+        let (_, message) = permanent(world.start());
+        world.follow_advice(message.split(". If").next().unwrap());
+        world.deploy(&["0 + 1|a"]).unwrap();
+    }
+}
