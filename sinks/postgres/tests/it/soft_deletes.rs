@@ -384,9 +384,10 @@ fn marked_rows_stay_protected_after_the_comment_is_replaced() {
 
     // The table of a removed view has another name.
     let mut world = archive();
+    world.views.push(view("u", COLUMNS, &["id"]));
+    world.deploy(&["0 + 1|a"]).unwrap();
     world.run(COMMENT);
-    world.views = vec![view("u", COLUMNS, &["id"])];
-    world.deploy(&[]).unwrap();
+    world.views.remove(0);
     world.deploy(&[]).unwrap();
     assert!(world.retire("test", false).contains("marked as deleted"));
     let records = world.query(RECORDS);
