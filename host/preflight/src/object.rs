@@ -66,8 +66,8 @@ pub fn view(
         .collect();
     let finding = (!nullable.is_empty()).then(|| {
         let text = format!(
-            "{} can be NULL; a sink may reject such rows: choose columns that are never NULL, or \
-             filter them out in a view",
+            "{} can be NULL, which events and tables in PostgreSQL 15 or later can hold in a key; for \
+             another target, choose columns that are never NULL, or replace NULL with COALESCE in the view",
             nullable.join(", ")
         );
         Finding::bad("key-nulls", &name, Level::Warning, text)
