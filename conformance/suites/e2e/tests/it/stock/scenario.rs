@@ -253,7 +253,10 @@ impl Scenario {
     pub async fn checkpoint(&self, field: &str) -> u64 {
         let row = self
             .reader
-            .query_one("SELECT checkpoint FROM mz_wasm_sink", &[])
+            .query_one(
+                "SELECT checkpoint FROM mz_wasm_sink WHERE sink_id = 'e2e'",
+                &[],
+            )
             .await
             .unwrap();
         let checkpoint: Value = serde_json::from_str(row.get(0)).unwrap();
