@@ -99,7 +99,8 @@ pub struct Scaffold {
 }
 
 impl Scaffold {
-    /// Derives the configuration that writes `source` to `target`. An empty `key` is inferred.
+    /// Derives the configuration that writes `source` to `target`. An empty `key` is inferred,
+    /// except that the key of a view with at most one row is left to the worker.
     ///
     /// # Errors
     /// Returns an error if the key or the target cannot be used.
@@ -109,7 +110,12 @@ impl Scaffold {
         key: &[String],
         target: &str,
     ) -> Result<Self, Failure> {
-        Self::of_builtin(sink, vec![source.view(source.key(key)?)], target)
+        let key = if source.infers_constant_key(key) {
+            Vec::new()
+        } else {
+            source.key(key)?
+        };
+        Self::of_builtin(sink, vec![source.view(key)], target)
     }
 
     /// Creates a configuration with example values.
@@ -259,7 +265,10 @@ impl Scaffold {
                 Some(sql) => line("query", sql) + &line("name", &view.full_name[2]),
                 None => line("object", &object),
             };
-            text += &format!("\n{section}\n{origin}key = {}\n", Value::from(key.clone()));
+            text += &format!("\n{section}\n{origin}");
+            if !key.is_empty() {
+                text += &format!("key = {}\n", Value::from(key.clone()));
+            }
         }
         format!("{text}\n{}", self.preset.tables)
     }

@@ -1,45 +1,64 @@
 //! Keeps the key of a view with at most one row, if the sink has started with one of its columns.
 //!
-//! A derived configuration names every key, so the worker cannot tell that the key was inferred.
+//! A worker replaces only a constant key that it has inferred itself, so a derived configuration leaves
+//! that key out. The exception is the diff envelope, under which a worker infers no key.
 
+use mz_sink_config::Config;
 use mz_sink_protocol::catalog::EarlierKey;
 use mz_sink_protocol::checkpoint::Checkpoint;
+use mz_sink_protocol::types::Envelope;
 use mz_sink_sandbox::Inspection;
 
 use super::Request;
-use super::names::PROBE_TIMEOUT;
 use super::source::{SourceObject, View};
+use crate::{Failure, previous_rows};
 
 impl Request<'_> {
-    /// Returns `views` with the keys that the sink keeps. `given` has the values of `--key` for each
-    /// view. Returns `None` if the sink keeps none, or if its checkpoint cannot be read. That is
-    /// safe, because the worker refuses a changed key.
+    /// Returns `views` with the keys that the configuration names. `given` has the values of `--key` for
+    /// each view, and `config` is the provisional configuration.
     pub(super) async fn with_earlier_keys(
         &self,
-        views: &[View],
+        views: Vec<View>,
         sources: &[SourceObject],
         given: &[Vec<String>],
+        config: &Config,
         inspection: Option<&Inspection>,
-    ) -> Option<Vec<View>> {
-        let with = |earlier: EarlierKey<'_>, names: &[String]| {
-            let (mut views, mut has_earlier) = (views.to_vec(), false);
-            for at in (0..views.len()).filter(|at| given[*at].is_empty()) {
-                let name = names.get(at).map_or("", String::as_str);
-                if let Some(key) = earlier.of(&sources[at].resolved, name) {
-                    (views[at].key, has_earlier) = (key, true);
+    ) -> Result<Vec<View>, Failure> {
+        let infers_constant = |at: &usize| sources[*at].infers_constant_key(&given[*at]);
+        let constant = Vec::from_iter((0..views.len()).filter(infers_constant));
+        let with = |key: &dyn Fn(usize) -> Option<Vec<String>>| {
+            let mut views = views.clone();
+            for at in &constant {
+                if let Some(key) = key(*at) {
+                    views[*at].key = key;
                 }
             }
-            has_earlier.then_some(views)
+            views
         };
+        let envelope = inspection.map(|inspection| previous_rows::envelope(config, inspection));
+        let is_diff = envelope.or(config.source.envelope) == Some(Envelope::Diff);
+        // The `postgres` sink gets no key under the diff envelope.
+        let is_postgres = self.builtin().is_some_and(|sink| sink.name == "postgres");
+        if constant.is_empty() || !is_diff || is_postgres {
+            return Ok(with(&|_| Some(Vec::new())));
+        }
         // The settings of such a sink may name its key, so it must be opened with that key.
-        let assumed = with(EarlierKey::Assumed, &[])?;
-        let scaffold = self.scaffold(assumed, inspection).ok()?;
-        let config = self.configure(&scaffold, inspection, false).ok()?.1.config;
-        let names = config.source.views().into_iter().zip(views);
+        let assumed = with(&|at| EarlierKey::Assumed.of(&sources[at].resolved, ""));
+        if self.builtin().is_none() {
+            // Opening a custom sink may create its target for that key, so the key can never change.
+            return Ok(assumed);
+        }
+        let scaffold = self.scaffold(assumed, inspection)?;
+        let config = self.configure(&scaffold, inspection, false)?.1.config;
+        let names = config.source.views().into_iter().zip(&views);
         let names = names.map(|(own, view)| own.name.unwrap_or_else(|| view.full_name[2].clone()));
         let (names, id) = (Vec::from_iter(names), config.sink_id.clone());
-        let read = tokio::time::timeout(PROBE_TIMEOUT, self.read_checkpoint(config));
-        let stored = Checkpoint::parse(&read.await.ok()??, &id).ok()?;
-        with(EarlierKey::Recorded(&stored.views), &names)
+        let stored = self.read_checkpoint(config).await?;
+        // The worker reports a damaged checkpoint.
+        let stored = stored.and_then(|text| Checkpoint::parse(&text, &id).ok());
+        let recorded = stored.map(|stored| stored.views).unwrap_or_default();
+        Ok(with(&|at| {
+            EarlierKey::Recorded(&recorded).of(&sources[at].resolved, &names[at])
+        }))
     }
 }

@@ -12,6 +12,7 @@ use mz_sink_driver::Sink as _;
 use mz_sink_protocol::catalog::{CatalogError, ObjectRef, split_name};
 use mz_sink_protocol::checkpoint::Checkpoint;
 use mz_sink_protocol::owner::{Claimed, Hex};
+use mz_sink_protocol::session::SessionError;
 use serde_json::json;
 
 use super::catalog::{Catalog, Found, Namespace};
@@ -196,7 +197,7 @@ impl Request<'_> {
             let (_, configured) = self.configure(&scaffold, inspection, false).ok()?;
             let id = configured.config.sink_id.clone();
             let read = tokio::time::timeout(PROBE_TIMEOUT, self.read_checkpoint(configured.config));
-            let Some(text) = read.await.ok()? else {
+            let Some(text) = read.await.ok()?.ok().flatten() else {
                 continue;
             };
             let claimed = Claimed::of(&text);
@@ -218,10 +219,10 @@ impl Request<'_> {
         None
     }
 
-    pub(super) async fn read_checkpoint(&self, config: Config) -> Option<String> {
-        let mut deployment = Deployment::load(self.component, config, None).await.ok()?;
+    pub(super) async fn read_checkpoint(&self, config: Config) -> Result<Option<String>, Failure> {
+        let mut deployment = Deployment::load(self.component, config, None).await?;
         deployment.known_objects = deployment.prefetched_objects();
-        let mut sink = deployment.unrecorded_sink().ok()?;
+        let mut sink = deployment.unrecorded_sink()?;
         // Built-in sinks other than `postgres` must be opened with their views, and create nothing
         // when opened. Any other sink may create tables, so it is opened without views.
         if self
@@ -230,14 +231,16 @@ impl Request<'_> {
         {
             let (mut source, session) = (deployment.source(), deployment.session());
             let standing = mz_sink_driver::standing(&mut source, &mut sink, &session).await;
-            return standing.ok()?.stored;
+            return Ok(standing
+                .map_err(|error| Failure::of_session(&error))?
+                .stored);
         }
         let mut stored = sink.open(&[]).await;
         if stored.is_err() && sink.uses_store() {
             stored = sink.checkpoint().await;
         }
         sink.close().await;
-        stored.ok()?
+        stored.map_err(|error| Failure::of_session(&SessionError::of_sink("open", error)))
     }
 
     fn resolution_in(

@@ -102,9 +102,8 @@ impl Request<'_> {
                 key => key?,
             }));
         }
-        let kept = self.with_earlier_keys(&views, &sources, &keys, inspection);
-        let kept = Box::pin(kept).await;
-        let scaffold = self.scaffold(kept.unwrap_or(views), inspection)?;
+        let kept = self.with_earlier_keys(views, &sources, &keys, &config, inspection);
+        let scaffold = self.scaffold(Box::pin(kept).await?, inspection)?;
         // Only a custom sink may put a new checkpoint file in the state directory. Built-in sinks
         // use the working directory, which may be the only directory that a container persists.
         let may_create = !self.is_saved && self.builtin().is_none();

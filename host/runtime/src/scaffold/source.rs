@@ -193,6 +193,12 @@ impl SourceObject {
         }
     }
 
+    /// Returns whether [`Self::key`] infers the constant key of an object with at most one row.
+    pub(super) fn infers_constant_key(&self, given: &[String]) -> bool {
+        let inferred = self.resolved.inferred_key();
+        given.is_empty() && inferred.is_some_and(|key| key == [SINGLETON_KEY])
+    }
+
     /// The error for an object without a proved key. `is_one_of_many` says that the sink has other
     /// views, and `takes_no_key` that it can deliver a view without a key.
     pub(super) fn no_key(&self, is_one_of_many: bool, takes_no_key: bool) -> Failure {

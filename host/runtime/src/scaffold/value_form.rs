@@ -28,6 +28,7 @@ impl Request<'_> {
         let form = |text: String| form_in(&text, &config.sink_id);
         read.await
             .ok()
+            .and_then(Result::ok)
             .flatten()
             .and_then(form)
             .is_some_and(|form| form.is_typed())

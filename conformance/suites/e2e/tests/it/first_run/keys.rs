@@ -77,8 +77,7 @@ async fn a_total_has_one_redis_key_and_an_earlier_key_stays_even_if_settings_nam
     // In a file without a key, the worker and the commands have to find the earlier one.
     shell.expect(&format!("init {earlier}"), 0, "").await;
     let file = shell.read(super::CONFIG);
-    assert!(file.contains("key = [\"total\"]\n"), "{file}");
-    shell.write(super::CONFIG, &file.replace("key = [\"total\"]\n", ""));
+    assert!(!file.contains("\nkey = ["), "{file}");
     shell
         .world
         .sql(&["DELETE FROM orders WHERE id = 1"])
@@ -93,6 +92,21 @@ async fn a_total_has_one_redis_key_and_an_earlier_key_stays_even_if_settings_nam
     shell.expect(&format!("run {flags} --once"), 0, "").await;
     shell.expect(&format!("verify {flags}"), 0, "").await;
     assert_eq!(redis.keys("total:*").await.unwrap(), ["total:1"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
+async fn events_with_previous_rows_keep_the_earlier_key_of_a_total() {
+    let shell = with_total().await;
+    let receiver = event_receiver::Server::start().await.unwrap();
+    let flags = format!(
+        "webhook --from total --to {} --set sink.event_format=before-after",
+        receiver.url()
+    );
+    shell
+        .expect(&format!("run {flags} --key total --once"), 0, "")
+        .await;
+    shell.expect(&format!("run {flags} --once"), 0, "").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
