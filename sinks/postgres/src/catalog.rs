@@ -5,6 +5,7 @@ use mz_sink_guest::postgres::{Outcome, Statement, Value};
 use serde::Deserialize;
 
 use crate::null_key::CONSTRAINT_PREFIX;
+use crate::soft_delete_record::SoftDeleteRecord;
 use crate::table::Table;
 
 /// Changes whenever one of the relations `w.oids` is altered, or the name `w.name` goes to another
@@ -209,6 +210,9 @@ pub(crate) struct Relation {
     pub references: Vec<Reference>,
     /// Its partitions, including those that this worker has seen removed and not replaced.
     pub partitions: Vec<Partition>,
+    /// What the checkpoint table records about its soft deletes.
+    #[serde(skip)]
+    pub soft_delete_record: Option<SoftDeleteRecord>,
 }
 
 impl Relation {
@@ -228,6 +232,14 @@ impl Relation {
 
     pub fn column(&self, name: &str) -> Option<&Column> {
         self.columns.iter().find(|column| column.name == name)
+    }
+
+    /// The kind of constraint that a further key can have.
+    pub fn key_kind(&self) -> &'static str {
+        match self.primary_key {
+            Some(_) => "UNIQUE",
+            None => "PRIMARY KEY",
+        }
     }
 
     /// Returns a `BEFORE INSERT` row trigger that an `UPDATE` would not run.

@@ -1,7 +1,7 @@
 //! Soft deletes: a row that leaves its view stays in its table, and gets the time in one more column.
 //!
-//! Such rows exist nowhere else. The column's comment therefore records what the column is for, so that
-//! they are also safe from a sink that does not have the setting.
+//! Such rows exist nowhere else. The column's comment and [a record](crate::soft_delete_record) therefore
+//! say what the column is for, so that they are also safe from a sink that does not have the setting.
 
 use mz_sink_guest::postgres::{Postgres, Statement};
 use mz_sink_guest::{Error, Log, Result};
@@ -18,7 +18,7 @@ pub(crate) const TYPE: &str = "timestamp with time zone";
 
 /// The unique indexes and exclusion constraints of the table `$1` that also cover the rows with a value
 /// in the column `$2`. Each comes with its columns, and with the statements that make it partial, if
-/// the server allows them.
+/// the server allows them. Only an exclusion constraint can be both partial and deferrable.
 const FULL_INDEXES: &str = "
 SELECT json_agg(json_build_array(x.indexrelid::regclass::text,
   ARRAY(SELECT attname FROM pg_catalog.pg_attribute
@@ -26,12 +26,20 @@ SELECT json_agg(json_build_array(x.indexrelid::regclass::text,
   x.indexprs IS NOT NULL,
   CASE WHEN x.indisunique AND NOT x.indisprimary AND NOT x.indisreplident AND NOT EXISTS (
     SELECT FROM pg_catalog.pg_constraint WHERE conindid = x.indexrelid AND contype = 'f')
-  THEN concat(
+  THEN CASE WHEN x.indimmediate THEN concat(
     CASE WHEN k.oid IS NULL THEN 'DROP INDEX ' || x.indexrelid::regclass
       ELSE format('ALTER TABLE %s DROP CONSTRAINT %I', $1::text, k.conname) END,
     '; ', replace(pg_get_indexdef(x.indexrelid), ' ON ONLY ', ' ON '),
     CASE WHEN x.indpred IS NULL THEN ' WHERE ' ELSE ' AND ' END, quote_ident($2::text), ' IS NULL')
-  END) ORDER BY x.indexrelid)::text
+  WHEN pg_get_constraintdef(k.oid) NOT LIKE 'UNIQUE NULLS NOT DISTINCT%'
+    AND (SELECT relkind FROM pg_catalog.pg_class WHERE oid = x.indrelid) = 'r'
+  THEN format(
+    'ALTER TABLE %s DROP CONSTRAINT %2$I, ADD CONSTRAINT %2$I EXCLUDE (%3$s) WHERE (%4$I IS NULL) DEFERRABLE%5$s',
+    $1::text, k.conname,
+    (SELECT string_agg(pg_get_indexdef(x.indexrelid, n, false) || ' WITH =', ', ' ORDER BY n)
+      FROM generate_series(1, x.indnkeyatts::int) n),
+    $2::text, CASE WHEN k.condeferred THEN ' INITIALLY DEFERRED' END)
+  END END) ORDER BY x.indexrelid)::text
 FROM pg_catalog.pg_index x
 LEFT JOIN pg_catalog.pg_constraint k ON k.conindid = x.indexrelid AND k.contype = 'u'
 WHERE x.indrelid = to_regclass($1::text) AND (x.indisunique OR x.indisexclusion) AND NOT EXISTS (
@@ -123,14 +131,20 @@ impl<H: Postgres + Log> TableSink<H> {
         let mut planned = None;
         for (view, (table, found)) in self.tables.iter().zip(&self.relations).enumerate() {
             let mut statements = Vec::new();
-            for column in found.columns.iter().filter(|it| mark::is_soft_delete(it)) {
-                if !table.marks_deletes_in(&column.name) {
+            for column in &found.columns {
+                if found.marks_deletes_in(column) && !table.marks_deletes_in(&column.name) {
                     statements.push(self.release_column(table, column)?);
                 }
             }
             if let Some(wanted) = table.soft_delete.as_ref().filter(|_| found.exists()) {
                 match found.column(&wanted.name) {
                     Some(column) if mark::is_soft_delete(column) => {}
+                    // The comment was replaced. The record suffices if the role may not restore the mark.
+                    Some(column) if found.marks_deletes_in(column) => {
+                        let comment = column.comment.as_deref();
+                        let restore = mark::set_soft_delete(&table.sql, &column.name, comment);
+                        statements.extend(found.is_owned.then_some(restore));
+                    }
                     Some(column) => statements.push(self.take_column(table, column)?),
                     None => {
                         let (table_sql, name) = (&table.sql, &wanted.sql);
@@ -177,8 +191,8 @@ impl<H: Postgres + Log> TableSink<H> {
 
     /// Whether a table has rows that are marked as deleted, whatever the settings are now.
     pub(crate) fn has_marked_rows(&self, table: &str, found: &Relation) -> Result<bool> {
-        for column in found.columns.iter().filter(|it| mark::is_soft_delete(it)) {
-            if self.has_values(table, column)? {
+        for column in &found.columns {
+            if found.marks_deletes_in(column) && self.has_values(table, column)? {
                 return Ok(true);
             }
         }
@@ -214,9 +228,10 @@ impl<H: Postgres + Log> TableSink<H> {
                     Some(statements) => format!("run {}{statements}", add.unwrap_or_default()),
                     None => format!("replace it by one with WHERE ({sql} IS NULL)"),
                 };
+                // `check` shows what follows the first semicolon as the remedy.
                 warnings.push(format!(
                     "the constraint {index} of the table {} also covers the rows that are marked as \
-                     deleted, so it refuses a row that takes the values of one: {remedy}",
+                     deleted, so it refuses a row that takes the values of one; {remedy}",
                     table.sql
                 ));
             }
