@@ -422,15 +422,10 @@ impl Planner<'_> {
         if !is_derived || !self.relation.references.is_empty() || self.relation.is_inherited {
             return self.require_key_values(None);
         }
-        let mut delete = format!("DELETE FROM {}", self.table.sql);
         if let Some(marks) = &self.table.soft_delete {
-            self.require_key_values(Some(marks))?;
-            // A row with a value for the new key stays, so that the snapshot can mark it.
-            delete += &format!(" WHERE {} IS NULL", marks.sql);
-            if key.iter().all(|name| self.relation.column(name).is_some()) {
-                delete += &format!(" AND num_nulls({}) > 0", self.table.key_sql());
-            }
+            return self.require_key_values(Some(marks));
         }
+        let delete = format!("DELETE FROM {}", self.table.sql);
         // A published table refuses a DELETE while it has no primary key.
         self.statements.insert(before_drop, delete);
         Ok(())
@@ -461,7 +456,7 @@ impl Planner<'_> {
     }
 
     /// Stops if rows that must stay have no value for the new key. Only the user knows which they are.
-    /// With `marks`, only the rows that are marked in that column must stay.
+    /// With `marks`, the user may delete the unmarked ones, because the snapshot replaces them.
     fn require_key_values(&self, marks: Option<&SoftDelete>) -> Result {
         let (table, key) = (&self.table.sql, self.key());
         let (mut values, mut statements) = (Vec::new(), Vec::new());
@@ -490,14 +485,26 @@ impl Planner<'_> {
             // Without the mark, the values that the user fills in would count as the application's.
             statements.push(mark::statement(table, &column, &column.ty.sql()));
         }
-        let mut lacks_key = format!("num_nulls({}) > 0", values.join(", "));
-        if let Some(marks) = marks {
-            lacks_key += &format!(" AND {} IS NOT NULL", marks.sql);
-        }
-        if (self.holds)(format!(
-            "SELECT NOT EXISTS (SELECT FROM {table} WHERE {lacks_key})"
-        ))? {
+        let lacks_key = format!("num_nulls({}) > 0", values.join(", "));
+        let has_none = |rows: &str| {
+            (self.holds)(format!(
+                "SELECT NOT EXISTS (SELECT FROM {table} WHERE {rows})"
+            ))
+        };
+        if has_none(&lacks_key)? {
             return Ok(());
+        }
+        if let Some(SoftDelete { sql, .. }) = marks
+            && has_none(&format!("{lacks_key} AND {sql} IS NOT NULL"))?
+        {
+            let message = format!(
+                "the table {table} has rows without a value for the new key ({}), so the sink cannot \
+                 mark those that have left the view since its last commit. The snapshot writes the \
+                 others again. Copy the rows that you need, and run DELETE FROM {table} WHERE \
+                 {lacks_key} AND {sql} IS NULL",
+                self.table.key_sql()
+            );
+            return Err(Error::permanent("ddl-refused", message));
         }
         let (reason, rows) = match marks {
             Some(_) => ("keeps deleted rows", "marked rows"),

@@ -433,7 +433,7 @@ fn a_changed_key_overwrites_a_marked_row_only_with_the_consent_of_the_user() {
 
 #[test]
 #[ignore = "needs PostgreSQL"]
-fn without_marked_rows_a_new_key_can_be_null_missing_or_absent() {
+fn only_the_user_deletes_rows_that_have_no_value_for_a_new_key() {
     let rows = ["0 + 1|a", "0 + 2|NULL", "0 + 3|c"];
     for (columns, key, snapshot, expected) in [
         (
@@ -452,6 +452,9 @@ fn without_marked_rows_a_new_key_can_be_null_missing_or_absent() {
     ] {
         let mut world = deployed(t(COLUMNS), soft(), &rows);
         world.views = vec![view("t", columns, key)];
+        let (code, text) = permanent(world.deploy(snapshot));
+        assert_eq!((&*code, world.query(ALL).len()), ("ddl-refused", 3));
+        world.follow_advice(&text);
         world.deploy(snapshot).unwrap();
         assert_eq!(world.query(ALL), expected, "{key:?}");
     }
@@ -462,9 +465,12 @@ fn without_marked_rows_a_new_key_can_be_null_missing_or_absent() {
 fn the_advice_keeps_marked_rows_when_the_view_loses_its_key() {
     let mut world = archive();
     world.views = vec![view("t", COLUMNS, &[])];
-    let (code, text) = permanent(world.deploy(&["0 + 1|a"]));
-    assert_eq!(code, "ddl-refused");
-    world.follow_advice(&text);
+    for rows in ["marked rows", "rows"] {
+        let (code, text) = permanent(world.deploy(&["0 + 1|a"]));
+        assert_eq!(code, "ddl-refused");
+        assert!(text.contains(&format!("has {rows} without")), "{text}");
+        world.follow_advice(&text);
+    }
     world.deploy(&["0 + 1|a"]).unwrap();
     assert_eq!(world.query(ALL), ["1|a|f", "2|b|t"]);
 }
