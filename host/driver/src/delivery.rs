@@ -30,6 +30,10 @@ use crate::ledger::{Error, Follower, Ledger};
 use crate::sink::{Fence, Sink};
 use crate::writer::WriteError;
 
+/// The SDKs' error codes for HTTP status 409. Only such a row lets later ones go first. After any
+/// other failure, such as an outage, they may depend on it.
+const CONFLICT: [&str; 2] = ["http-409", "status-409"];
+
 /// Where the rows of a write come from.
 #[derive(Clone, Copy)]
 pub(crate) enum RowOrigin<'a> {
@@ -234,7 +238,7 @@ fn outcome(sent: &Result<(), SinkError>, chunks: &[Arc<Chunk>], was_refused: boo
         (Ok(()), _) => PieceOutcome::Delivered,
         _ if was_refused => PieceOutcome::Throttled,
         (Err(SinkError::Permanent(_)), Some(Op::Put)) => PieceOutcome::PutRefused,
-        (Err(SinkError::Retryable(failure)), Some(_)) if failure.retry_after_ms.is_none() => {
+        (Err(SinkError::Retryable(failure)), Some(_)) if CONFLICT.contains(&&*failure.code) => {
             PieceOutcome::RowFailed
         }
         _ => PieceOutcome::Failed,

@@ -102,6 +102,7 @@ impl Traffic {
         self.mutations.load(Relaxed)
     }
 
+    /// Counts a request, statement or command that may change a target. Internal.
     #[doc(hidden)]
     pub fn record_mutation(&self) {
         self.mutations.fetch_add(1, Relaxed);

@@ -49,7 +49,7 @@ pub struct Settings {
     event_format: EventFormat,
     /// The number of concurrent requests. `limits.http_in_flight` must allow as many.
     #[serde(default = "default_in_flight")]
-    #[schemars(range(min = 1, max = 100))]
+    #[schemars(range(min = 1, max = 100), extend("mz:affects" = "nothing"))]
     in_flight: NonZeroUsize,
     /// An event with more bytes of JSON becomes a dead letter. By default, only the service's limit applies.
     #[schemars(range(min = 1))]

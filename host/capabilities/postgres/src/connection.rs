@@ -155,6 +155,7 @@ impl Connection {
         let params = statements.iter().flat_map(|statement| &statement.params);
         // The library holds a copy of the parameters until they are sent.
         let _sending = budget.take(params.map(value::size).sum())?;
+        budget.usage().traffic.record_mutation();
         self.is_busy = true;
         let running = all(
             self.client()?,

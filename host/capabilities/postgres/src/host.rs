@@ -82,6 +82,7 @@ impl PostgresHost<'_> {
 
     async fn copy_in(&mut self, transaction: u32, sql: &str) -> Result<u32, PostgresError> {
         let interposer = self.host.interposer();
+        self.host.budget().usage().traffic.record_mutation();
         let begun = self.transactions.of(transaction)?.copy_in(sql);
         let begun = through(&interposer, "copy", sql, PostgresError::Lost, begun).await;
         self.transactions.checked(transaction, begun)?;

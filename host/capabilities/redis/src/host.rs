@@ -87,6 +87,7 @@ impl RedisHost<'_> {
             .make_room(request::size(&commands), &link.budget)
             .await;
         let request = Request::new(commands, false, &link.endpoint, &link.budget)?;
+        link.budget.usage().traffic.record_mutation();
         let result = match interposer {
             _ if queue.has_failed() => {
                 Err(RedisError::NotSent("an earlier pipeline failed".into()))
@@ -145,6 +146,7 @@ impl RedisHost<'_> {
             return Ok(Vec::new());
         }
         let request = Request::new(commands, is_transaction, &link.endpoint, &link.budget)?;
+        link.budget.usage().traffic.record_mutation();
         let replies = match interposer {
             Some(interposer) => link.run_with_faults(request, &*interposer).await,
             None => link.run(&request).await,

@@ -84,7 +84,13 @@ impl Ledger {
             plan.mode == Mode::Append && changes.any(|segment| segment.min <= manifest.latest);
         let starts_load = snapshots.iter().any(|view| !plan.resync_of.contains(view));
         let is_interrupted = !starts_load && (manifest.progress.is_some() || !continued.is_empty());
-        if starts_load || !(overlaps || is_interrupted) {
+        // Release 0.1.7 may have sent a batch's puts before deletes that undo them, in a target that
+        // treats two keys as one. Starting the batch again repeats those puts after the deletes.
+        let has_old_order = manifest.batch_start.is_none()
+            && snapshots.is_empty()
+            && self.marks_pieces()
+            && !self.mode.shares_target();
+        if starts_load || has_old_order || !(overlaps || is_interrupted) {
             self.log.manifest.batch_start = manifest.sequence;
             self.log.forget_rejected();
         } else if overlaps && snapshots.is_empty() && self.envelope == Envelope::Diff {

@@ -166,6 +166,28 @@ async fn a_put_that_conflicts_with_a_later_one_lets_that_one_go_first() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_outage_lets_no_row_overtake_the_one_that_failed() {
+    for origin in [Origin::Snapshot, Origin::Batch] {
+        let sink = backlog(EXCLUSIVE, origin).await;
+        sink.service().is_down = true;
+        sink.try_run(PLENTY, Stop::Quota).await.unwrap_err();
+        sink.service().is_down = false;
+        sink.catch_up().await;
+        assert_eq!(sink.service().received[0].change.0, 0, "{origin:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_batch_that_0_1_7_left_unfinished_repeats_its_puts_once() {
+    let sink = backlog(EXCLUSIVE, Origin::Batch).await;
+    assert!(!sink.run(25, Stop::Quota).await);
+    sink.downgrade_ledger().await;
+    assert!(!sink.run(25, Stop::Quota).await);
+    sink.catch_up().await;
+    assert_eq!(sink.service().received.len(), 125);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_replay_that_a_quota_refuses_gives_no_right_to_delete() {
     let sink = backlog(SHARED, Origin::Replay).await;
     let foreign = source::Rows::from_iter((0..100).map(|id| (id, "foreign".into())));

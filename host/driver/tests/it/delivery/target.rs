@@ -40,6 +40,7 @@ pub struct Service {
     pub checkpoint: Option<String>,
     /// Whether two records must not have the same value.
     pub has_unique_values: bool,
+    pub is_down: bool,
     /// Whether the ids `2n` and `2n + 1` name one record, like two spellings of a key.
     pub folds_keys: bool,
     /// The sink rejects the rows whose value begins with one of these categories.
@@ -58,6 +59,9 @@ impl Service {
 
     /// Applies a change, unless it returns the category with which the sink rejects it.
     fn apply(&mut self, received: Received) -> Result<Option<&'static str>, SinkError> {
+        if self.is_down {
+            return Err(SinkError::Retryable(failure("http-503")));
+        }
         let id = self.record_of(received.change.0);
         match &received.change.1 {
             Some(value) => {

@@ -20,6 +20,7 @@ fn respond(status: u16, times: u64) -> FaultRule {
 async fn an_interrupted_snapshot_stays_one_and_follows_its_settings() {
     for (flags, events) in [
         ("", 100),
+        (" --set sink.in_flight=2", 100),
         (" --set sink.snapshot=ignore", 60),
         (r#" --set sink.body='{"row":{"k":{{row.k}}}}'"#, 160),
     ] {
