@@ -1,7 +1,7 @@
 //! Chooses between typed and text values when `source.typed_values` is not set.
 
 use mz_sink_config::{ComponentPlace, Config, Document};
-use mz_sink_driver::{Sink as _, Source as _, look_up};
+use mz_sink_driver::{Sink as _, Source as _, look_up, open_keeping_keys};
 use mz_sink_protocol::checkpoint::Checkpoint;
 use mz_sink_protocol::owner::Claimed;
 use mz_sink_protocol::typed::{self, ValueForm};
@@ -95,9 +95,11 @@ impl Configured {
 async fn stored_form(deployment: &Deployment) -> Option<ValueForm> {
     let (mut source, mut sink) = (deployment.source(), deployment.unrecorded_sink().ok()?);
     let names = deployment.spec().object_names().ok()?;
-    let found = look_up::views(&mut source, &names, &deployment.session()).await;
+    let session = deployment.session();
+    let found = look_up::views(&mut source, &names, &session).await;
     source.disconnect().await;
-    let stored = sink.open(&found.ok()?.1).await;
+    let (objects, mut views) = found.ok()?;
+    let stored = open_keeping_keys(&mut sink, &objects, &session, &mut views).await;
     sink.close().await;
     form_in(&stored.ok()??, &deployment.config.sink_id)
 }
