@@ -31,9 +31,11 @@ impl<S: Sink> Delivery<'_, S> {
     pub(super) async fn check_ownership(&mut self) -> Result<(), SinkError> {
         let is_checked =
             self.prepare.mode == DeliveryMode::Transactional || self.sink.fence() != Fence::Target;
+        // A write that prepares a repair runs while the worker keeps committing.
+        let is_preparation = self.write.expected.as_ref() == Some(&self.write.next);
         let has_effects = self.write.info.rows > 0 || self.ledger.is_some();
         let skips = has_ledger_bug(LedgerBug::NoSecondRead) || has_ledger_bug(LedgerBug::NoFence);
-        if is_checked || skips || !(has_effects && self.may_meet_ledger) {
+        if is_checked || is_preparation || skips || !(has_effects && self.may_meet_ledger) {
             return Ok(());
         }
         check_checkpoint(self.sink, self.write.expected.as_deref()).await

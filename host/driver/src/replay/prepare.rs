@@ -19,10 +19,6 @@ use crate::source::Source;
 use crate::state::Intent;
 use crate::writer::Writer;
 
-/// A running worker can let the committed frontier leave the history before it is read. Each further
-/// attempt reads at the worker's newer one.
-const READ_ATTEMPTS: usize = 4;
-
 /// Offers the sink the rows that `entries` have at the committed frontier, in a write that leaves
 /// the checkpoint unchanged.
 ///
@@ -37,21 +33,16 @@ pub(super) async fn prepare<S: Sink>(
 ) -> Result<(), ReplayFailure> {
     let config = job.config;
     let mut writer = Mutex::new(Writer::new(sink, None).with_intent(Intent::Repair));
-    let mut attempts = 0;
-    let (opened, replayed) = loop {
-        let Some(opened) = open(source, writer.get_mut(), config).await? else {
-            return Ok(());
-        };
-        let replayed = read_all(source, &writer, job, &opened, entries.clone(), share).await;
-        // The connection would be idle for as long as the sink takes.
-        source.disconnect().await;
-        attempts += 1;
-        match replayed {
-            Ok(replayed) => break (opened, replayed),
-            Err(_) if attempts < READ_ATTEMPTS => {}
-            // The read after the claim reports any lasting error.
-            Err(_) => return Ok(()),
-        }
+    let Some(opened) = open(source, writer.get_mut(), config).await? else {
+        return Ok(());
+    };
+    let replayed = read_all(source, &writer, job, &opened, entries, share).await;
+    // The connection would be idle for as long as the sink takes.
+    source.disconnect().await;
+    // A running worker can let this frontier leave the history. The read after the claim reports
+    // any lasting error.
+    let Ok(replayed) = replayed else {
+        return Ok(());
     };
     let puts = |chunk: &Chunk| {
         select(
