@@ -78,11 +78,11 @@ mod simulated {
     async fn ranges_keep_the_budget_and_yield_to_hashes_if_they_are_refused() {
         let (s, control) = Scenario::simulated().await;
         fill_in_order(&s).await;
-        // The target rejects this key, but the count check needs its row.
+        // A NULL is in no range of values.
         s.sql("INSERT INTO $a.r VALUES (NULL, 1, '')").await;
         let plan = s.command("check", 0).await;
         assert!(plan.contains("slices by range of tenant"), "{plan}");
-        let mut host = s.run(COUNT, "(230)").await;
+        let mut host = s.run(COUNT, "(231)").await;
         assert!(control.take_peak_buffered_bytes() <= 384 << 10);
         let is_split = |sql: &String| sql.contains("crc32") && sql.contains(">= '2 ");
         assert!(control.statements().iter().any(is_split));
@@ -116,7 +116,7 @@ mod simulated {
             control.fail_statements(refused, Some(Failure::new("42601", "near 'confidential'")));
             s.corrupt("r").await;
             s.command("resnapshot --yes", 0).await;
-            s.delivered(&mut host, COUNT, "(230)").await;
+            s.delivered(&mut host, COUNT, "(231)").await;
         }
         let log = stop(host).await;
         assert_eq!(log.matches("a read by range failed").count(), 3, "{log}");
