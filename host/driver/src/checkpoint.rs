@@ -11,13 +11,14 @@
 //! ```
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use mz_sink_protocol::batch::{BatchRows, SinkError};
 use mz_sink_protocol::other_rows::Occupancy;
 use mz_sink_protocol::types::{Frontier, View};
 
 use crate::checkpoint_store::CheckpointStore;
-use crate::lease::{Lease, LeaseTerms};
+use crate::claim::{Claim, LeaseTerms, Observer};
 use crate::piece_size::Meter;
 use crate::sink::{Fence, Page, ReadBack, Retire, Sink};
 use crate::state::SinkState;
@@ -43,7 +44,10 @@ pub struct Checkpointed<S, C> {
     /// The wrapped sink.
     pub sink: S,
     keeper: Keeper<C>,
-    lease: Option<Lease>,
+    claim: Claim,
+    observer: Option<Observer<S>>,
+    /// Whether the sink has lost its instance with its claim, and has not been opened since.
+    is_interrupted: bool,
     /// The value that [`Sink::state`] returns. Internal.
     #[doc(hidden)]
     pub state: Option<Arc<dyn SinkState>>,
@@ -73,7 +77,9 @@ impl<S, C> Checkpointed<S, C> {
         Self {
             sink,
             keeper,
-            lease: None,
+            claim: Claim::new(LeaseTerms::EVENTS, false),
+            observer: None,
+            is_interrupted: false,
             state: None,
         }
     }
@@ -83,11 +89,24 @@ impl<S, C> Checkpointed<S, C> {
     /// the lease.
     pub fn leased(sink: S, store: C, terms: LeaseTerms) -> Self {
         Self {
-            sink,
-            keeper: Keeper::Host(store),
-            lease: Some(Lease::new(terms)),
-            state: None,
+            claim: Claim::new(terms, true),
+            ..Self::new(sink, Keeper::Host(store))
         }
+    }
+
+    /// Sets the time after which a long write or wait renews the claim. A standby must wait for at
+    /// least three times as long. Internal.
+    #[doc(hidden)]
+    pub fn renew_every(mut self, interval: Duration) -> Self {
+        self.claim.set_renewal_interval(interval);
+        self
+    }
+
+    /// Replaces the terms of the lease. Internal.
+    #[doc(hidden)]
+    pub fn with_terms(mut self, terms: LeaseTerms) -> Self {
+        self.claim.terms = terms;
+        self
     }
 
     /// Whether the checkpoint is in the host's store. For an optional store, this becomes false
@@ -98,21 +117,57 @@ impl<S, C> Checkpointed<S, C> {
     }
 }
 
+impl<S: Sink, C: CheckpointStore> Checkpointed<S, C> {
+    /// Writes a batch of a sink that stores its own checkpoint.
+    async fn write_to_target(
+        &mut self,
+        rows: Box<dyn BatchRows>,
+        expected: Option<String>,
+        next: String,
+    ) -> Result<(), SinkError> {
+        let (epoch, is_first) = (rows.info().epoch, expected.is_none());
+        let observer = self.observer.as_mut().filter(|_| rows.info().rows > 0);
+        let write = self.sink.write(rows, expected, next);
+        let watched = self
+            .claim
+            .watch(write, epoch, observer, self.state.as_ref());
+        let (written, is_dropped) = watched.await;
+        self.is_interrupted |= is_dropped;
+        if let Some(observer) = &self.observer
+            && observer.is_open()
+            && !is_dropped
+        {
+            self.observer = observer.reset();
+        }
+        written?;
+        let is_to_be_seen = is_first && matches!(self.keeper, Keeper::SinkToBeSeen);
+        if is_to_be_seen && self.sink.checkpoint().await?.is_none() {
+            return Err(no_checkpoint());
+        }
+        Ok(())
+    }
+}
+
 impl<S: Sink, C: CheckpointStore> Sink for Checkpointed<S, C> {
     async fn open(&mut self, views: &[View]) -> Result<Option<String>, SinkError> {
+        self.claim.connect(self.sink.meter(), self.sink.gate());
+        (self.observer, self.is_interrupted) = (None, false);
         let own = self.sink.open(views).await?;
         match self.keeper.store() {
-            Some(store) if own.is_none() => return store.read().await,
+            Some(store) if own.is_none() => return self.claim.read(store).await,
             Some(_) => self.keeper.leave_to_sink()?,
             None => {}
         }
+        self.observer = self.sink.twin().map(|twin| Observer::new(twin, views));
         Ok(own)
     }
 
     async fn checkpoint(&mut self) -> Result<Option<String>, SinkError> {
-        match self.keeper.store() {
-            Some(store) => store.read().await,
-            None => self.sink.checkpoint().await,
+        match (self.keeper.store(), &mut self.observer) {
+            (Some(store), _) => self.claim.read(store).await,
+            // Opening the sink again could recreate what the other writer is retiring.
+            (None, Some(observer)) if self.is_interrupted => observer.checkpoint().await,
+            (None, _) => self.sink.checkpoint().await,
         }
     }
 
@@ -122,44 +177,46 @@ impl<S: Sink, C: CheckpointStore> Sink for Checkpointed<S, C> {
         expected: Option<String>,
         next: String,
     ) -> Result<(), SinkError> {
-        let is_first = expected.is_none();
         let Some(store) = self.keeper.store() else {
-            self.sink.write(rows, expected, next).await?;
-            let is_to_be_seen = is_first && matches!(self.keeper, Keeper::SinkToBeSeen);
-            if is_to_be_seen && self.sink.checkpoint().await?.is_none() {
-                return Err(no_checkpoint());
-            }
-            return Ok(());
+            return self.write_to_target(rows, expected, next).await;
         };
-        if let Some(lease) = &mut self.lease {
-            return lease
-                .write(&mut self.sink, store, rows, expected.as_deref(), &next)
-                .await;
+        let (claim, sink, expected) = (&mut self.claim, &mut self.sink, expected.as_deref());
+        let (info, is_first) = (rows.info().clone(), expected.is_none());
+        if claim.is_strict {
+            claim
+                .deliver_once(sink, store, rows, expected, &next)
+                .await?;
+            return claim.commit(store, info.epoch, expected, &next).await;
         }
-        // Check the store before sending events. A worker that has been replaced then sends
-        // nothing, and a full disk does not cause the same events to be resent on every retry.
-        store.prepare(expected.as_deref(), &next).await?;
-        // The checkpoint is in the host's store, so the sink is told to expect none.
-        match self.sink.write(rows, None, next.clone()).await {
-            // The conflict shows that the sink stores its own checkpoint after all, written by an
-            // earlier attempt or by another worker.
-            Err(conflict @ SinkError::Conflict(_)) if is_first => {
-                return self.keeper.leave_to_sink().and(Err(conflict));
-            }
-            Err(SinkError::Conflict(_)) => return Err(two_checkpoints()),
-            written => written?,
+        let lease = claim.prepare(store, &info, expected, &next).await?;
+        let mut has_own_checkpoint = false;
+        let write = async {
+            // The checkpoint is in the host's store, so the sink is told to expect none.
+            let written = sink.write(rows, None, next.clone()).await;
+            has_own_checkpoint = matches!(written, Err(SinkError::Conflict(_)));
+            written
+        };
+        let written = claim.guard(write, store, expected, lease).await;
+        claim.record(&written);
+        // The conflict shows that the sink stores its own checkpoint after all, written by an earlier
+        // attempt or by another worker.
+        if has_own_checkpoint && is_first {
+            return self.keeper.leave_to_sink().and(written);
+        } else if has_own_checkpoint {
+            return Err(two_checkpoints());
         }
-        if is_first && self.sink.checkpoint().await?.is_some() {
+        written?;
+        if is_first && sink.checkpoint().await?.is_some() {
             return self.keeper.leave_to_sink();
         }
-        store.replace(expected.as_deref(), &next).await
+        claim.commit(store, info.epoch, expected, &next).await
     }
 
     fn fence(&self) -> Fence {
-        match self.lease {
-            Some(_) => Fence::Lease,
-            None if self.uses_store() => Fence::Store,
-            None => Fence::Target,
+        match self.uses_store() {
+            true if self.claim.is_strict => Fence::Lease,
+            true => Fence::Store,
+            false => Fence::Target,
         }
     }
 
@@ -169,12 +226,19 @@ impl<S: Sink, C: CheckpointStore> Sink for Checkpointed<S, C> {
         expected: Option<String>,
         next: String,
     ) -> Result<(), SinkError> {
-        let (Some(lease), Some(store)) = (&mut self.lease, self.keeper.store()) else {
+        let Some(store) = self.keeper.store().filter(|_| self.claim.is_strict) else {
             return self.write(rows, expected, next).await;
         };
-        lease
+        self.claim
             .deliver(&mut self.sink, store, rows, expected.as_deref(), &next)
             .await
+    }
+
+    async fn keep_claim(&mut self, held: &str) {
+        match self.keeper.store() {
+            Some(store) => self.claim.keep(store, held).await,
+            None => match self.claim.keep_in(self.state.as_ref()).await {},
+        }
     }
 
     fn meter(&self) -> Option<Meter> {
@@ -190,13 +254,21 @@ impl<S: Sink, C: CheckpointStore> Sink for Checkpointed<S, C> {
     }
 
     async fn maintain(&mut self, committed: Frontier) -> Result<(), SinkError> {
-        self.sink.maintain(committed).await
+        let maintenance = self.sink.maintain(committed);
+        let Some(store) = self.keeper.store() else {
+            return maintenance.await;
+        };
+        match self.claim.run(maintenance, store).await {
+            // The next write reports the other writer.
+            Err(SinkError::Conflict(_)) => Ok(()),
+            maintained => maintained,
+        }
     }
 
     async fn close(&mut self) {
         self.sink.close().await;
-        if let (Some(lease), Some(store)) = (&mut self.lease, self.keeper.store()) {
-            lease.release(store).await;
+        if let Some(store) = self.keeper.store() {
+            self.claim.release(store).await;
         }
     }
 }
@@ -214,11 +286,12 @@ impl<S: Retire, C: CheckpointStore> Retire for Checkpointed<S, C> {
         let Some(store) = self.keeper.store() else {
             return self.sink.retire(expected, keep_data).await;
         };
-        if let Some(lease) = &self.lease {
-            lease.wait().await;
-            self.sink.retire(expected, keep_data).await?;
+        if self.claim.is_strict {
+            self.claim.wait().await;
+            let removal = self.sink.retire(expected, keep_data);
+            self.claim.run(removal, store).await?;
         }
-        store.remove(expected).await?;
+        self.claim.remove(store, expected).await?;
         Ok(true)
     }
 }

@@ -4,15 +4,13 @@
 //! A command claims the sink by storing the next epoch, and releases it with its last write. A
 //! running worker waits in between.
 
-use std::time::Duration;
-
 use mz_sink_message::Message;
-use mz_sink_protocol::batch::{BatchInfo, SinkError};
-use mz_sink_protocol::checkpoint::Checkpoint;
+use mz_sink_protocol::batch::SinkError;
 use mz_sink_protocol::session::SessionError;
 use mz_sink_replay::{ReplayError, Writes};
 use tokio::sync::{Mutex, Notify};
 
+use crate::claim::MAX_RENEWAL_INTERVAL;
 use crate::command_rows::Rows;
 use crate::replay::ReplayFailure;
 use crate::sink::Sink;
@@ -64,9 +62,6 @@ impl CommandFailure {
     }
 }
 
-/// How many times a command tries to write when a busy worker keeps changing the checkpoint.
-pub(crate) const MAX_ATTEMPTS: u64 = 20;
-
 /// Writes `rows` and replaces the checkpoint `expected` with `next`. If the outcome is unknown,
 /// reads the checkpoint back to find out whether the write was committed.
 pub(crate) async fn write(
@@ -75,7 +70,18 @@ pub(crate) async fn write(
     expected: Option<&str>,
     next: &str,
 ) -> Result<(), CommandFailure> {
-    let (stored, error) = match rows.write(writer, expected, next).await {
+    let written = rows.write(writer, expected, next).await;
+    resolve(writer, written, expected, next).await
+}
+
+/// Determines the outcome of the attempt to replace the checkpoint `expected` with `next`.
+pub(crate) async fn resolve(
+    writer: &mut Writer<'_, impl Sink>,
+    written: Result<(), WriteError>,
+    expected: Option<&str>,
+    next: &str,
+) -> Result<(), CommandFailure> {
+    let (stored, error) = match written {
         Ok(()) => return Ok(()),
         Err(WriteError::Sink(SinkError::Conflict(_))) => return Err(CommandFailure::Overtaken),
         Err(WriteError::Sink(error @ SinkError::Unknown(_))) => (writer.checkpoint().await, error),
@@ -94,17 +100,14 @@ pub(crate) async fn write(
     }
 }
 
-/// How often a claim is renewed. A worker takes over once the checkpoint is unchanged for a minute.
-const RENEWAL_INTERVAL: Duration = Duration::from_secs(20);
-
 /// The checkpoint with which a command keeps a worker waiting.
-pub(crate) struct Claim<'a> {
+pub(crate) struct HeldCheckpoint<'a> {
     pub(crate) stored: String,
     pub(crate) writes: &'a Writes,
     renewals: usize,
 }
 
-impl<'a> Claim<'a> {
+impl<'a> HeldCheckpoint<'a> {
     pub(crate) fn new(writes: &'a Writes) -> Self {
         Self {
             stored: writes.claim.clone(),
@@ -133,7 +136,7 @@ impl<'a> Claim<'a> {
         };
         // Neither future is cancelled, because that could interrupt a call to the sink.
         let renew = async {
-            while tokio::time::timeout(RENEWAL_INTERVAL, done.notified())
+            while tokio::time::timeout(MAX_RENEWAL_INTERVAL, done.notified())
                 .await
                 .is_err()
             {
@@ -166,27 +169,12 @@ pub(crate) async fn release(writer: &mut Writer<'_, impl Sink>, held: &str, writ
     }
 }
 
-/// Stores the checkpoint `next` without writing rows, and returns it in encoded form.
-pub(crate) async fn store(
-    writer: &mut Writer<'_, impl Sink>,
-    expected: Option<&str>,
-    next: &mut Checkpoint,
-) -> Result<String, CommandFailure> {
-    writer.annotate(next);
-    let text = next.encode().map_err(SessionError::from)?;
-    write(
-        writer,
-        &Rows::none(BatchInfo::nothing(next)),
-        expected,
-        &text,
-    )
-    .await?;
-    Ok(text)
-}
-
 #[cfg(test)]
 mod tests {
-    use mz_sink_protocol::batch::{BatchRows, Failure};
+    use std::time::Duration;
+
+    use mz_sink_protocol::batch::{BatchInfo, BatchRows, Failure};
+    use mz_sink_protocol::checkpoint::Checkpoint;
     use mz_sink_protocol::types::View;
 
     use super::*;
@@ -262,7 +250,10 @@ mod tests {
         };
         let writes = Writes::new("", &found, "c", 1).unwrap();
         let read_for = async |seconds, stored: &str| {
-            let (mut sink, mut claim) = (CheckpointLog(vec![stored.into()]), Claim::new(&writes));
+            let (mut sink, mut claim) = (
+                CheckpointLog(vec![stored.into()]),
+                HeldCheckpoint::new(&writes),
+            );
             let read = tokio::time::sleep(Duration::from_secs(seconds));
             let outcome = claim
                 .renew_during(&Mutex::new(Writer::new(&mut sink, None)), read)

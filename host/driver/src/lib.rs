@@ -15,6 +15,7 @@ mod batch;
 pub mod budget;
 mod checkpoint;
 mod checkpoint_store;
+mod claim;
 mod command;
 mod command_rows;
 mod compat;
@@ -23,7 +24,6 @@ mod dead_letter;
 mod delivery;
 mod disk;
 mod holds;
-mod lease;
 #[doc(hidden)]
 pub mod ledger;
 mod live;
@@ -55,6 +55,9 @@ mod writer;
 pub use batch::BatchReader;
 pub use checkpoint::{Checkpointed, Keeper};
 pub use checkpoint_store::CheckpointStore;
+#[doc(hidden)]
+pub use claim::Gate;
+pub use claim::LeaseTerms;
 pub use command::CommandFailure;
 #[allow(deprecated, reason = "released API")]
 pub use compat::{SourceOptions, check_spill_folder, run, run_with, sink_error};
@@ -64,7 +67,6 @@ pub use cursor::{Consumer, PresentRead, plan_ranges};
 pub use dead_letter::RejectionLog;
 pub use dead_letter::{DeadLetters, FileDeadLetters, LetterFile, LetterFileError, LogDeadLetters};
 pub use holds::{HistoryHolds, HoldLease};
-pub use lease::LeaseTerms;
 #[doc(hidden)]
 pub use live::tail_within;
 pub use live::{LiveFailure, tail};

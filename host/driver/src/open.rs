@@ -6,6 +6,7 @@ use mz_sink_protocol::catalog::{
     CatalogError, EarlierKey, ResolvedObject, column_type, split_name,
 };
 use mz_sink_protocol::checkpoint::{Checkpoint, ViewIdentity};
+use mz_sink_protocol::evolution::SchemaPolicy;
 use mz_sink_protocol::owner::{Origin, Owner};
 use mz_sink_protocol::session::{SessionConfig, SessionError, ViewConfig};
 use mz_sink_protocol::statements;
@@ -74,25 +75,49 @@ impl Inspection {
         })
     }
 
-    /// Reads the checkpoint again, because a running worker may have committed while the sink was
-    /// being opened. Most read errors are ignored, because a sink with a damaged target must still
-    /// accept commands.
-    pub(crate) async fn refresh(
-        &mut self,
-        writer: &mut Writer<'_, impl Sink>,
-    ) -> Result<(), SessionError> {
-        let owner = self.stored.as_deref().and_then(Owner::of);
-        match writer.checkpoint().await {
-            Ok(stored) => self.stored = stored,
-            // These errors destroy the sink's instance, so open a new one.
-            Err(SinkError::Trapped(_) | SinkError::Limit(_)) => {
-                let stored = writer.reopen().await;
-                self.stored = stored.map_err(|error| SessionError::of_sink("open", error))?;
-            }
-            Err(_) => {}
-        }
-        follow_owner(writer, owner, &mut self.stored).await
+    /// Checks that an operator's command may write to the sink while its checkpoint is `stored`.
+    pub(crate) fn admit(
+        &self,
+        stored: &str,
+        policy: &SchemaPolicy,
+        config: &SessionConfig,
+    ) -> Result<Opened, SessionError> {
+        let found = Checkpoint::parse(stored, &config.sink_id)?;
+        let objects = self.objects.iter().map(|found| &found.object);
+        let lookup = Lookup {
+            environment: self.environment.as_deref(),
+            views: objects.zip(self.views.clone()).collect(),
+        };
+        let admission = admit_command(&found, lookup, policy, config)?;
+        Ok(Opened {
+            at: tokio::time::Instant::now(),
+            objects: self.objects.clone(),
+            // Use the admitted views, because the schema policy may omit newly added columns.
+            views: Vec::from_iter(admission.views.iter().map(|admitted| admitted.view.clone())),
+            admission,
+            found,
+            stored: stored.into(),
+        })
     }
+}
+
+/// Reads the checkpoint `stored` again, because a running worker may have committed since. Most read
+/// errors are ignored, because a sink with a damaged target must still accept commands.
+pub(crate) async fn refresh(
+    writer: &mut Writer<'_, impl Sink>,
+    stored: &mut Option<String>,
+) -> Result<(), SessionError> {
+    let owner = stored.as_deref().and_then(Owner::of);
+    match writer.checkpoint().await {
+        Ok(latest) => *stored = latest,
+        // These errors destroy the sink's instance, so open a new one.
+        Err(SinkError::Trapped(_) | SinkError::Limit(_)) => {
+            let latest = writer.reopen().await;
+            *stored = latest.map_err(|error| SessionError::of_sink("open", error))?;
+        }
+        Err(_) => {}
+    }
+    follow_owner(writer, owner, stored).await
 }
 
 /// Selects the sink's ledger and dead letters again if the owner in the checkpoint `stored` is no
@@ -285,36 +310,21 @@ pub(crate) async fn open(
     config: &SessionConfig,
 ) -> Result<Option<Opened>, SessionError> {
     let inspection = inspect_any_environment(source, writer, config).await?;
-    admit(inspection, writer, config).await
+    admit(&inspection, writer, config).await
 }
 
 /// Reads the checkpoint again, and checks that an operator's command may write to the opened sink.
 /// Returns `None` if there is no checkpoint.
 pub(crate) async fn admit(
-    inspection: Inspection,
+    inspection: &Inspection,
     writer: &mut Writer<'_, impl Sink>,
     config: &SessionConfig,
 ) -> Result<Option<Opened>, SessionError> {
     let policy = writer.policy();
-    let admit = |stored: &str| {
-        let found = Checkpoint::parse(stored, &config.sink_id)?;
-        let objects = inspection.objects.iter().map(|found| &found.object);
-        let lookup = Lookup {
-            environment: inspection.environment.as_deref(),
-            views: objects.zip(inspection.views.clone()).collect(),
-        };
-        Ok::<_, SessionError>((admit_command(&found, lookup, &policy, config)?, found))
-    };
     let Some(stored) = &inspection.stored else {
         return Ok(None);
     };
-    // Use the admitted views, because the schema policy may omit newly added columns.
-    let views: Vec<_> = admit(stored)?
-        .0
-        .views
-        .into_iter()
-        .map(|admitted| admitted.view)
-        .collect();
+    let views = inspection.admit(stored, &policy, config)?.views;
     writer.switch_views(&views).await?;
     let owner = Owner::of(stored);
     // Unlike `open`, this call fails if the sink cannot continue writing from its checkpoint.
@@ -326,13 +336,6 @@ pub(crate) async fn admit(
     };
     // Repeat the admission check, because the command's write will expect the checkpoint that was
     // just read.
-    let (admission, found) = admit(&stored)?;
-    Ok(Some(Opened {
-        at: tokio::time::Instant::now(),
-        objects: inspection.objects,
-        admission,
-        found,
-        views,
-        stored,
-    }))
+    let opened = inspection.admit(&stored, &policy, config)?;
+    Ok(Some(Opened { views, ..opened }))
 }

@@ -25,6 +25,8 @@ const GROUP_ROWS: u64 = 1000;
 pub struct Traffic {
     /// The number of requests that were sent, without those that the host repeated after a 429.
     pub requests: u64,
+    /// The number of requests that have succeeded.
+    pub accepted: u64,
     /// The total length of the pauses that a quota has caused.
     pub throttled: Duration,
     /// The number of requests that a quota has refused.

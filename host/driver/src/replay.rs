@@ -10,6 +10,7 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use mz_sink_message::Message;
 use mz_sink_protocol::batch::SinkError;
+use mz_sink_protocol::checkpoint::Checkpoint;
 use mz_sink_protocol::dead_letter::Entry;
 use mz_sink_protocol::pairing;
 use mz_sink_protocol::session::{SessionConfig, SessionError};
@@ -20,7 +21,8 @@ use mz_sink_replay::{ReplayError, Replayed, Writes};
 use tokio::sync::Mutex;
 
 use crate::budget::BudgetShare;
-use crate::command::{Claim, CommandFailure, MAX_ATTEMPTS, release, write};
+use crate::claim::take;
+use crate::command::{CommandFailure, HeldCheckpoint, release, write};
 use crate::command_rows::Rows;
 use crate::dead_letter::DeadLetters;
 use crate::open::{Inspection, Opened, admit, inspect_any_environment, open};
@@ -189,8 +191,8 @@ async fn attempt<C: Source, S: Sink>(
         Some(pause) => Some(pause.await.ok_or(CommandFailure::Overtaken)?),
         None => None,
     };
-    let (opened, writes) = claim(source, writer, config, seed, owner_epoch, inspection).await?;
-    let mut claim = Claim::new(&writes);
+    let (opened, writes) = claim(writer, config, seed, owner_epoch, &inspection).await?;
+    let mut claim = HeldCheckpoint::new(&writes);
     let mut delivered = Vec::new();
     let outcome = async {
         let read = async {
@@ -251,7 +253,7 @@ impl<S: Sink> GroupWrite<'_, '_, S> {
     /// Writes the rows of `replayed` as one batch, and records which of them the sink rejects.
     async fn run(
         &mut self,
-        claim: &Claim<'_>,
+        claim: &HeldCheckpoint<'_>,
         mut replayed: Vec<Replayed>,
         dead_letters: Option<Arc<dyn DeadLetters>>,
         next: &str,
@@ -309,34 +311,63 @@ impl<S: Sink> GroupWrite<'_, '_, S> {
 
 /// Claims the inspected sink with a new epoch. A running worker then waits, so the committed
 /// frontier stays fixed during the replay.
-async fn claim(
-    source: &mut impl Source,
-    writer: &mut Writer<'_, impl Sink>,
+async fn claim<S: Sink>(
+    writer: &mut Writer<'_, S>,
     config: &SessionConfig,
     seed: u64,
     owner_epoch: Option<u64>,
-    mut inspection: Inspection,
+    inspection: &Inspection,
 ) -> Result<(Opened, Writes), ReplayFailure> {
-    let mut attempt = 0;
-    loop {
-        let opened = admit(inspection, writer, config).await?;
-        let mut opened = opened.ok_or(ReplayError::NothingCommitted)?;
-        if owner_epoch.is_some_and(|epoch| epoch != opened.found.epoch) {
+    let plan = |opened: &Opened, attempt: u32| {
+        let (digest, seed) = (&config.component_digest, seed.wrapping_add(attempt.into()));
+        let writes = Writes::new(&opened.stored, &opened.found, digest, seed)?;
+        let held = Checkpoint::parse(&writes.claim, &config.sink_id).map_err(SessionError::from)?;
+        Ok::<_, ReplayFailure>((writes, held))
+    };
+    let is_overtaken = |opened: &Opened| owner_epoch.is_some_and(|own| own != opened.found.epoch);
+    let opened = admit(inspection, writer, config).await?;
+    let mut opened = opened.ok_or(ReplayError::NothingCommitted)?;
+    if is_overtaken(&opened) {
+        return Err(CommandFailure::Overtaken.into());
+    }
+    writer.annotate(&mut opened.found);
+    writer
+        .plan_ledger(&opened.stored, &mut opened.found, config)
+        .await?;
+    let (mut writes, held) = plan(&opened, 0)?;
+    let (stored, mut has_raced) = (Some(opened.stored.clone()), false);
+    take(writer, stored, held, |writer, stored, attempt| {
+        let stored = stored.ok_or(ReplayError::NothingCommitted)?;
+        let latest = inspection.admit(stored, &writer.policy(), config)?;
+        if is_overtaken(&latest) || latest.views != opened.views {
             return Err(CommandFailure::Overtaken.into());
         }
+        (opened, has_raced) = (latest, true);
         writer.annotate(&mut opened.found);
-        writer
-            .plan_ledger(&opened.stored, &mut opened.found, config)
-            .await?;
-        let (digest, seed) = (&config.component_digest, seed.wrapping_add(attempt));
-        let writes = Writes::new(&opened.stored, &opened.found, digest, seed)?;
-        let nothing = Rows::none(writes.info(&[]));
-        attempt += 1;
-        match write(writer, &nothing, Some(&writes.stored), &writes.claim).await {
-            Ok(()) => return Ok((opened, writes)),
-            Err(failure) if failure.is_outdated() && attempt < MAX_ATTEMPTS => {}
-            Err(error) => return Err(error.into()),
-        }
-        inspection = inspect_any_environment(source, writer, config).await?;
+        let held;
+        (writes, held) = plan(&opened, attempt)?;
+        Ok::<_, ReplayFailure>(held)
+    })
+    .await?;
+    if !has_raced {
+        return Ok((opened, writes));
     }
+    // The ledger was compared with an earlier checkpoint. It is at rest now that the worker is fenced.
+    let held = &writes.claim;
+    let replanned = async {
+        let admitted = opened.found.clone();
+        writer.plan_ledger(held, &mut opened.found, config).await?;
+        if opened.found == admitted {
+            return Ok(writes.clone());
+        }
+        let (untagged, _) = plan(&opened, 1)?;
+        let nothing = Rows::none(untagged.info(&[]));
+        write(writer, &nothing, Some(held), &untagged.claim).await?;
+        Ok::<_, ReplayFailure>(untagged)
+    }
+    .await;
+    if replanned.is_err() {
+        release(writer, held, &writes).await;
+    }
+    Ok((opened, replanned?))
 }

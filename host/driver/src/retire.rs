@@ -8,8 +8,8 @@ use mz_sink_protocol::session::{SessionConfig, SessionError};
 use mz_sink_protocol::steer::{self, Operator, SteerError};
 use mz_sink_protocol::types::View;
 
-use crate::command::{MAX_ATTEMPTS, store};
-use crate::open::{Inspection, inspect};
+use crate::claim::{encode, take};
+use crate::open::{Inspection, inspect, refresh};
 use crate::sink::Retire;
 use crate::source::Source;
 use crate::state::Intent;
@@ -37,7 +37,9 @@ pub async fn belongings(
     let mut writer = Writer::new(sink, None);
     let inspection = inspect(source, &mut writer, config).await;
     let found = match inspection {
-        Ok(inspection) if may_have_other_rows(&writer, &inspection, config) => {
+        Ok(inspection)
+            if may_have_other_rows(&writer, &inspection, inspection.stored.as_deref(), config) =>
+        {
             Ok(Some(Belongings {
                 things: Vec::new(),
                 has_checkpoint: inspection.stored.is_some(),
@@ -70,51 +72,47 @@ pub async fn retire(
     operator: Operator,
     keep_data: bool,
 ) -> Result<bool, SteerFailure> {
-    let retired = attempt(source, sink, config, operator, keep_data).await;
+    let retired = remove(source, sink, config, operator, keep_data).await;
     sink.close().await;
     source.disconnect().await;
     retired
 }
 
-async fn attempt(
+async fn remove<S: Retire>(
     source: &mut impl Source,
-    sink: &mut impl Retire,
+    sink: &mut S,
     config: &SessionConfig,
     operator: Operator,
     mut keep_data: bool,
 ) -> Result<bool, SteerFailure> {
     let writer = &mut Writer::new(sink, None).with_intent(Intent::Remove);
-    let mut attempt = 1;
-    let held = loop {
-        let mut inspection = inspect(source, writer, config).await?;
-        keep_data |= may_have_other_rows(writer, &inspection, config);
-        if let Some(found) = inspection.checkpoint(config) {
-            omit_new_columns(writer, &found, &inspection.views).await?;
-            if let Err(error) = admission::admit_removal(&found, &writer.policy())
-                && !keep_data
-                && writer.has_belongings().await
-            {
-                return Err(SessionError::from(error).into());
-            }
+    let mut inspection = inspect(source, writer, config).await?;
+    let mut has_belongings = true;
+    if let Some(found) = inspection.checkpoint(config) {
+        omit_new_columns(writer, &found, &inspection.views).await?;
+        if !keep_data && admission::admit_removal(&found, &writer.policy()).is_err() {
+            has_belongings = writer.has_belongings().await;
         }
-        inspection.refresh(writer).await?;
-        let mut next = admission::hold(
-            last(&inspection, config, operator)?,
-            operator.command,
-            attempt,
-        );
+    }
+    refresh(writer, &mut inspection.stored).await?;
+    let mut plan = |writer: &Writer<'_, S>, stored: Option<&str>, attempt| {
+        keep_data |= may_have_other_rows(writer, &inspection, stored, config);
+        let last = last(&inspection, stored, config, operator)?;
+        if stored.is_some() && has_belongings && !keep_data {
+            admission::admit_removal(&last, &writer.policy()).map_err(SessionError::from)?;
+        }
+        let mut next = admission::hold(last, operator.command, attempt);
         // Record the environment, so that no other environment can use the target if the retirement
         // is interrupted.
         if let Some(environment) = &inspection.environment {
+            next.check_environment(Some(environment))
+                .map_err(SessionError::from)?;
             next.record_environment(environment, false);
         }
-        match store(writer, inspection.stored.as_deref(), &mut next).await {
-            Err(failure) if failure.is_outdated() && u64::from(attempt) < MAX_ATTEMPTS => {
-                attempt += 1
-            }
-            held => break held?,
-        }
+        Ok::<_, SteerFailure>(next)
     };
+    let first = plan(writer, inspection.stored.as_deref(), 1)?;
+    let held = encode(&take(writer, inspection.stored.clone(), first, plan).await?)?;
     let retired = writer.retire(&held, keep_data).await;
     Ok(retired.map_err(|error| SessionError::of_sink("retire", error))?)
 }
@@ -124,14 +122,13 @@ async fn attempt(
 fn may_have_other_rows(
     writer: &Writer<'_, impl Retire>,
     inspection: &Inspection,
+    stored: Option<&str>,
     config: &SessionConfig,
 ) -> bool {
-    let (policy, stored) = (writer.policy(), inspection.stored.as_deref());
+    let policy = writer.policy();
+    let found = stored.and_then(|stored| Checkpoint::parse(stored, &config.sink_id).ok());
     policy.shares_target()
-        || inspection
-            .checkpoint(config)
-            .as_ref()
-            .is_some_and(other_rows::is_shared)
+        || found.as_ref().is_some_and(other_rows::is_shared)
         || !other_rows::views_to_check(&policy, &inspection.views, stored, stored).is_empty()
 }
 
@@ -157,10 +154,11 @@ async fn omit_new_columns(
 /// Returns the stored checkpoint, or builds a fresh one if it was deleted.
 fn last(
     inspection: &Inspection,
+    stored: Option<&str>,
     config: &SessionConfig,
     operator: Operator,
 ) -> Result<Checkpoint, SteerFailure> {
-    if let Some(stored) = &inspection.stored {
+    if let Some(stored) = stored {
         return Ok(Checkpoint::parse(stored, &config.sink_id).map_err(SteerError::from)?);
     }
     inspection.require_objects()?;

@@ -8,6 +8,7 @@ use mz_sink_protocol::delivery::DeliveryMode;
 use mz_sink_protocol::other_rows::Occupancy;
 use mz_sink_protocol::types::{Frontier, View};
 
+use crate::claim::Gate;
 use crate::piece_size::Meter;
 use crate::state::SinkState;
 
@@ -80,6 +81,29 @@ pub trait Sink: Send + 'static {
     #[doc(hidden)]
     fn meter(&self) -> Option<Meter> {
         None
+    }
+
+    /// Returns the gate through which the sink's requests pass, if it has one. Internal.
+    #[doc(hidden)]
+    fn gate(&self) -> Option<Gate> {
+        None
+    }
+
+    /// Creates an unopened copy of the sink, which can read the checkpoint during a write. Internal.
+    #[doc(hidden)]
+    fn twin(&self) -> Option<Self>
+    where
+        Self: Sized,
+    {
+        None
+    }
+
+    /// Renews the claim with the checkpoint `held` between two calls, and resolves if another writer
+    /// is found to have replaced it. Can be cancelled at any time. Internal.
+    #[doc(hidden)]
+    fn keep_claim(&mut self, held: &str) -> impl Future<Output = ()> + Send {
+        let _ = held;
+        std::future::pending()
     }
 
     /// Returns the state that the host stores for this sink, such as its ledger and dead letters.

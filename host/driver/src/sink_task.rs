@@ -16,6 +16,7 @@ use tokio::time::{Instant, timeout_at};
 use tracing::Instrument as _;
 
 use crate::batch::Prepare;
+use crate::claim::asks_to_wait;
 use crate::delivery::RowOrigin;
 use crate::ledger::Ledger;
 use crate::other_rows::check_snapshot;
@@ -91,6 +92,8 @@ impl SinkTask {
                         | Report::Prepared { .. }
                         | Report::Advanced
                 ) | Event::State(Ok(_))
+                    | Event::ClaimRenewed
+                    | Event::ClaimReplaced
             )
         );
         self.pending = self.pending.saturating_sub(usize::from(!is_interim));
@@ -202,10 +205,26 @@ pub(crate) fn spawn<S: Sink>(
         // Whether the sink has a live instance. After an error, it may have none until it is opened
         // again.
         let mut has_instance = false;
-        while let Some((command, poll, origin)) = inbox.recv().await {
-            // Ignore a send error here. If the run loop has ended, sending the call's result below
-            // fails too.
-            let report = |event| drop(outbox.send(event));
+        // The checkpoint whose claim is renewed while the session waits out a `Retry-After`.
+        let mut held: Option<String> = None;
+        // Ignore a send error here. If the run loop has ended, sending a call's result fails too.
+        let report = |event| drop(outbox.send(event));
+        loop {
+            let call = match held.as_deref() {
+                Some(text) => tokio::select! {
+                    biased;
+                    call = inbox.recv() => call,
+                    () = writer.keep_claim(text) => {
+                        report(Event::ClaimReplaced);
+                        inbox.recv().await
+                    }
+                },
+                None => inbox.recv().await,
+            };
+            let Some((command, poll, origin)) = call else {
+                break;
+            };
+            held.take_if(|_| !matches!(command, Command::SumLedger(_)));
             let (command, plan) = match command {
                 Command::WriteWithLedger(batch, plan) => (Command::Write(batch), Some(plan)),
                 command => (command, None),
@@ -213,6 +232,9 @@ pub(crate) fn spawn<S: Sink>(
             let event = match command {
                 Command::OpenSink { views } => {
                     writer.origin = origin.unwrap_or_default();
+                    if poll.is_some() && writer.is_claim_renewed() {
+                        report(Event::ClaimRenewed);
+                    }
                     let polled = match poll.filter(|_| has_instance) {
                         Some(poll) => (writer.checkpoint().await.ok())
                             .filter(|stored| poll.is_settled_by(stored.as_deref(), &sink_id)),
@@ -243,6 +265,9 @@ pub(crate) fn spawn<S: Sink>(
                     let written = written.await;
                     if end_attempt(&prepare, &written) {
                         report(Event::Ledger(Report::Advanced));
+                    }
+                    if matches!(&written, Err(WriteError::Sink(error)) if asks_to_wait(error)) {
+                        held.clone_from(&batch.expected);
                     }
                     event(written, Event::Written)
                 }

@@ -2,6 +2,7 @@
 //! stable API.
 
 use std::pin::Pin;
+use std::time::Duration;
 
 use mz_sink_compare::verification::Verification;
 use mz_sink_protocol::owner::{Claim, Origin, Stamp};
@@ -96,5 +97,16 @@ pub trait SinkState: std::fmt::Debug + Send + Sync {
     /// command may have run. May block.
     fn last_comparison(&self) -> Option<Verification> {
         None
+    }
+
+    /// Tells other processes that the sink's holder is at work for the time `valid_for`, or with `None`
+    /// that its checkpoint shows that again. May block.
+    fn renew_claim(&self, valid_for: Option<Duration>) {
+        let _ = valid_for;
+    }
+
+    /// Returns whether a [renewal](Self::renew_claim) is still valid. May block.
+    fn is_claim_renewed(&self) -> bool {
+        false
     }
 }

@@ -11,9 +11,10 @@ use mz_sink_protocol::session::{SessionConfig, SessionError};
 use mz_sink_protocol::statements;
 use mz_sink_protocol::steer::{Operator, SteerError, reset};
 
-use crate::command::{CommandFailure, MAX_ATTEMPTS, store};
+use crate::claim::take;
+use crate::command::CommandFailure;
 use crate::look_up::run;
-use crate::open::{Inspection, inspect, inspect_any_environment};
+use crate::open::{Inspection, inspect, inspect_any_environment, refresh};
 use crate::sink::Sink;
 use crate::source::Source;
 use crate::state::Intent;
@@ -150,20 +151,13 @@ pub async fn steer_with(
     accepts_environment: bool,
     mut decide: impl FnMut(Option<&str>, Vec<ViewIdentity>) -> Result<Checkpoint, SteerError>,
 ) -> Result<Checkpoint, SteerFailure> {
-    let mut steered = attempt(source, sink, config, accepts_environment, &mut decide).await;
-    for _ in 1..MAX_ATTEMPTS {
-        match &steered {
-            Err(SteerFailure::Write(failure)) if failure.is_outdated() => {}
-            _ => break,
-        }
-        steered = attempt(source, sink, config, accepts_environment, &mut decide).await;
-    }
+    let steered = replace(source, sink, config, accepts_environment, &mut decide).await;
     sink.close().await;
     source.disconnect().await;
     steered
 }
 
-async fn attempt(
+async fn replace(
     source: &mut impl Source,
     sink: &mut impl Sink,
     config: &SessionConfig,
@@ -172,49 +166,54 @@ async fn attempt(
 ) -> Result<Checkpoint, SteerFailure> {
     let writer = &mut Writer::new(sink, None).with_intent(Intent::Steer);
     let mut inspection = inspect_any_environment(source, writer, config).await?;
-    inspection.refresh(writer).await?;
-    // A damaged checkpoint may be replaced, but an intact checkpoint of another sink may not.
-    if let Some(stored) = &inspection.stored
-        && let Err(error @ CheckpointError::OtherSink { .. }) =
-            Checkpoint::parse(stored, &config.sink_id)
-    {
-        return Err(SessionError::from(error).into());
-    }
-    if !accepts_environment {
-        inspection
-            .check_environment(config)
-            .map_err(SessionError::from)?;
-    }
-    let views = identities(&inspection, config);
-    let mut found = inspection.stored.clone();
-    // This component replaces another one, and cannot see the old component's checkpoint. Create a
-    // fresh checkpoint if `decide` needs one, for example to request a snapshot.
-    if found.is_none() && writer.replaces_component() {
-        let beyond = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
-        let operator = Operator { command: 0, beyond };
-        let (id, digest) = (&config.sink_id, &config.component_digest);
-        found = match decide(None, views.clone()) {
-            Err(SteerError::NothingCommitted) => {
-                let first = reset(None, id, digest, views.clone(), operator);
-                Some(first.encode().map_err(SteerError::from)?)
+    refresh(writer, &mut inspection.stored).await?;
+    let (views, environment) = (identities(&inspection, config), &inspection.environment);
+    let environment = environment.as_deref();
+    let mut plan = |stored: Option<&str>, replaces_component: bool| {
+        // A damaged checkpoint may be replaced, but an intact checkpoint of another sink may not.
+        match stored.map(|stored| Checkpoint::parse(stored, &config.sink_id)) {
+            Some(Err(error @ CheckpointError::OtherSink { .. })) => {
+                return Err(SessionError::from(error).into());
             }
-            _ => None,
-        };
-    }
-    let mut next = decide(found.as_deref(), views)?;
-    if let Some(environment) = inspection.environment.as_deref() {
-        next.record_environment(environment, accepts_environment);
-    }
-    // Check the new checkpoint too, because an imported one may come from another environment.
-    next.check_environment(inspection.environment.as_deref())
-        .map_err(SessionError::from)?;
+            Some(Ok(found)) if !accepts_environment => {
+                let checked = found.check_environment(environment);
+                checked.map_err(SessionError::from)?;
+            }
+            _ => {}
+        }
+        // This component replaces another one, and cannot see the old component's checkpoint. Create a
+        // fresh checkpoint if `decide` needs one, for example to request a snapshot.
+        let mut fresh = None;
+        if stored.is_none()
+            && replaces_component
+            && let Err(SteerError::NothingCommitted) = decide(None, views.clone())
+        {
+            let beyond = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+            let operator = Operator { command: 0, beyond };
+            let (id, digest) = (&config.sink_id, &config.component_digest);
+            let first = reset(None, id, digest, views.clone(), operator);
+            fresh = Some(first.encode().map_err(SteerError::from)?);
+        }
+        let mut next = decide(stored.or(fresh.as_deref()), views.clone())?;
+        if let Some(environment) = environment {
+            next.record_environment(environment, accepts_environment);
+        }
+        // Check the new checkpoint too, because an imported one may come from another environment.
+        next.check_environment(environment)
+            .map_err(SessionError::from)?;
+        Ok::<_, SteerFailure>(next)
+    };
+    let stored = inspection.stored.clone();
+    let next = plan(stored.as_deref(), writer.replaces_component())?;
     let text = next.encode().map_err(SteerError::from)?;
-    if inspection.stored.is_none() && Owner::of(&text).is_some() {
+    if stored.is_none() && Owner::of(&text).is_some() {
         // Importing a checkpoint moves its sink to this target, so select the ledger and dead
         // letters of the owner that is named in the checkpoint.
         let found = writer.find_state(&mut Some(text)).await;
         found.map_err(|error| error.during("checkpoint"))?;
     }
-    store(writer, inspection.stored.as_deref(), &mut next).await?;
-    Ok(next)
+    take(writer, stored, next, |writer, stored, _| {
+        plan(stored, writer.replaces_component())
+    })
+    .await
 }

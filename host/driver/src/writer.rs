@@ -210,6 +210,17 @@ impl<'a, S: Sink> Writer<'a, S> {
         self.sink.checkpoint().await
     }
 
+    /// See [`Sink::keep_claim`].
+    pub(crate) async fn keep_claim(&mut self, held: &str) {
+        self.sink.keep_claim(held).await;
+    }
+
+    /// Whether the sink's holder has shown that it is at work without changing the checkpoint.
+    pub(crate) fn is_claim_renewed(&self) -> bool {
+        let state = self.state.as_ref();
+        state.is_some_and(|state| blocking(|| state.is_claim_renewed()))
+    }
+
     pub(crate) async fn maintain(&mut self, committed: Frontier) -> Result<(), SinkError> {
         self.sink.maintain(committed).await
     }

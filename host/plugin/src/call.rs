@@ -186,6 +186,12 @@ impl Clocks {
         let mut alarm = pin!(tokio::time::sleep(self.left()));
         let mut waits = None;
         std::future::poll_fn(|context| {
+            while let Some(pause) = self.usage.pause() {
+                // Leave the queue, because a permit that is granted meanwhile would block other sinks.
+                waits = None;
+                alarm.set(tokio::time::sleep(pause));
+                ready!(alarm.as_mut().poll(context));
+            }
             let turn = match &self.processor {
                 Some(share) => {
                     let wait = waits.get_or_insert_with(|| share.wait(1));

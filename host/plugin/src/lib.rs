@@ -28,6 +28,7 @@ mod convert;
 mod engine;
 mod error;
 mod failed_call;
+mod gate;
 mod host;
 pub mod interpose;
 mod json_size;

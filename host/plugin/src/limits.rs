@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
+use crate::gate::Gate;
 use crate::throttling::Throttling;
 use crate::traffic::Traffic;
 
@@ -231,6 +232,7 @@ pub struct Usage {
     pub(crate) throttling: Throttling,
     /// The time during which a request was waiting in the host's queue.
     pub(crate) queued: Throttling,
+    pub(crate) gate: Gate,
     /// The HTTP requests.
     pub traffic: Traffic,
 }

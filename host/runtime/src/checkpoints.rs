@@ -61,6 +61,7 @@ pub fn attach<S>(
     inspection: &Inspection,
 ) -> Result<Checkpointed<S, Checkpoints>, Failure> {
     let wrong = |text: &str| Failure::from(config.wrong("checkpoint.store", text));
+    let idle_interval = config.commit.idle_interval.max(config.commit.interval);
     if is_leased(inspection) {
         let place = config.checkpoint.store.as_ref().ok_or_else(|| {
             wrong(
@@ -69,11 +70,8 @@ pub fn attach<S>(
                  \"materialize:public.sink_checkpoints\"",
             )
         })?;
-        return Ok(Checkpointed::leased(
-            sink,
-            open(config, place)?,
-            LeaseTerms::default(),
-        ));
+        let sink = Checkpointed::leased(sink, open(config, place)?, LeaseTerms::default());
+        return Ok(sink.renew_every(idle_interval));
     }
     let is_offered = config.checkpoint.is_offered;
     let keeper = match (&config.checkpoint.store, inspection.guarantee) {
@@ -91,7 +89,7 @@ pub fn attach<S>(
         }
         _ => Keeper::Sink,
     };
-    Ok(Checkpointed::new(sink, keeper))
+    Ok(Checkpointed::new(sink, keeper).renew_every(idle_interval))
 }
 
 pub(crate) fn open(config: &Config, place: &CheckpointStore) -> Result<Checkpoints, Failure> {

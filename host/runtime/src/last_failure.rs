@@ -85,11 +85,16 @@ pub fn files(config: &Config) -> Vec<PathBuf> {
 /// # Errors
 /// Returns an error if a file cannot be deleted.
 pub fn remove(config: &Config) -> Result<(), Failure> {
-    use failure_file::{DELIVERED_EXTENSION, EXTENSION, RUN_EXTENSION};
-    [EXTENSION, RUN_EXTENSION, DELIVERED_EXTENSION]
-        .into_iter()
-        .flat_map(|extension| failure_file::removable(config, extension))
-        .try_for_each(|path| remove_at(&path))
+    use failure_file::{DELIVERED_EXTENSION, EXTENSION, RENEWAL_EXTENSION, RUN_EXTENSION};
+    [
+        EXTENSION,
+        RUN_EXTENSION,
+        DELIVERED_EXTENSION,
+        RENEWAL_EXTENSION,
+    ]
+    .into_iter()
+    .flat_map(|extension| failure_file::removable(config, extension))
+    .try_for_each(|path| remove_at(&path))
 }
 
 /// Deletes the last failure of a sink under `serve`, given the sink's state folder.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use mz_sink_driver::{Meter, Page, ReadBack, Retire, Traffic};
+use mz_sink_driver::{Gate, Meter, Page, ReadBack, Retire, Traffic};
 use mz_sink_http::HttpClient;
 use mz_sink_protocol::batch::{BatchRows, SinkError};
 use mz_sink_protocol::other_rows::Occupancy;
@@ -64,11 +64,21 @@ impl mz_sink_driver::Sink for Sandboxed {
             let sent: u64 = SENT.map(|sent| usage.traffic.requests(sent)).iter().sum();
             Traffic {
                 requests: sent.saturating_sub(usage.traffic.repeated()),
+                accepted: usage.traffic.requests(RequestOutcome::Accepted),
                 throttled: usage.throttled_time(),
                 refusals: usage.traffic.refusals(),
                 mutations: usage.traffic.mutations(),
             }
         }))
+    }
+
+    fn gate(&self) -> Option<Gate> {
+        let usage = self.0.usage();
+        Some(Arc::new(move |deadline| usage.set_deadline(deadline)))
+    }
+
+    fn twin(&self) -> Option<Self> {
+        self.0.twin().map(Self)
     }
 
     async fn occupancy(&mut self, view: u32) -> Result<Occupancy, SinkError> {

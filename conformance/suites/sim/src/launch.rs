@@ -75,8 +75,8 @@ impl Starting {
         Self {
             id,
             dice,
+            sink: sink.renew_every(config.idle_interval()),
             config,
-            sink,
             asked,
         }
     }

@@ -156,6 +156,11 @@ impl Profile {
         self.kind == Kind::Convergent && self.stored
     }
 
+    /// Whether some writes take a minute.
+    pub(crate) fn has_slow_writes(&self) -> bool {
+        self.stored && self.strike.is_none() && self.seed % 3 == 2
+    }
+
     fn without_ledger(seed: u64) -> Self {
         let mut dice = Dice::new(seed ^ 0x70_72_6f_66);
         let kind = dice.pick(&[

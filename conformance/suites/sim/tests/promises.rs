@@ -77,6 +77,7 @@ fn every_kind_of_trouble_does_happen() {
         "a swap during a resync",
         "a piece",
         "a takeover from a busy worker",
+        "a slow write",
         "a first snapshot continued",
         "a resync of some buckets",
         "a resync of all buckets",

@@ -82,6 +82,7 @@ impl PendingRequest {
                 traffic.record(RequestOutcome::NotSent);
                 traffic.record_refusal(false);
             })?;
+            self.budget.usage().pass_gate().await;
             let is_mutation = !self.ready.method.is_safe();
             if is_mutation {
                 traffic.record_mutation();

@@ -78,6 +78,13 @@ pub enum Event {
     /// that currently have the watched names, omitting tables that have gained a column. Internal.
     #[doc(hidden)]
     Names(Arc<Names>),
+    /// The writer for which this worker stands by is at work, although its checkpoint is unchanged.
+    /// Sent just before [`Self::SinkOpened`]. Internal.
+    #[doc(hidden)]
+    ClaimRenewed,
+    /// Another writer has replaced the checkpoint while a write waits for its retry. Internal.
+    #[doc(hidden)]
+    ClaimReplaced,
     /// The time returned by `Session::poll_timeout` has been reached.
     Timeout,
     /// An operator has requested a graceful shutdown.

@@ -322,6 +322,8 @@ impl Session {
             Event::LedgerSummed(id, sums) => self.reader.handle_sums(id, sums, out),
             Event::State(Ok(claim)) => self.writer.claim = Some(claim),
             Event::State(Err(error)) => self.after_writing(writer::Outcome::Failed(error)),
+            Event::ClaimRenewed => self.writer.extend_standby(now),
+            Event::ClaimReplaced => self.writer.end_wait(now),
             Event::Names(names) => self.reader.set_names(names),
             Event::Written(result) => {
                 let outcome = self.writer.handle_written(now, result, out);

@@ -119,7 +119,8 @@ impl Session {
         } else {
             return Some(self.next_idle_commit());
         };
-        Some(self.writer.last_commit().saturating_add(interval))
+        let due = self.writer.last_commit().saturating_add(interval);
+        Some(due.max(self.writer.gap_end()))
     }
 
     /// Returns when newly arrived rows may be added to a batch that the sink has deferred, and the
@@ -157,6 +158,7 @@ impl Session {
         if self.next_commit().is_none_or(|at| at > self.now) {
             return;
         }
+        self.writer.begin_write(self.now);
         let extension = self.next_extension();
         let (config, out) = (&self.config, &mut self.commands);
         let has_effects = (self.reader.backlog.has_closed_rows()

@@ -30,6 +30,7 @@ use crate::types::{Frontier, View};
 use defer::Deferral;
 use ledger::LedgerState;
 pub(super) use ledger::Reload;
+use takeover::BusyPeriod;
 
 /// A write that is not yet known to have committed.
 #[derive(Debug)]
@@ -159,6 +160,7 @@ pub(super) struct Writer {
     watched: Option<(String, Now)>,
     committed: Option<Frontier>,
     last_commit: Now,
+    busy: BusyPeriod,
     /// Whether this worker has committed a batch.
     has_committed: bool,
     /// Whether this worker has abandoned a write and must claim the sink again. That claim must not
@@ -204,6 +206,7 @@ impl Writer {
             watched: None,
             committed: None,
             last_commit: Duration::ZERO,
+            busy: BusyPeriod::default(),
             has_committed: false,
             has_abandoned: false,
             follows_command: false,

@@ -48,7 +48,19 @@ impl<S: Sink> Delivery<'_, S> {
                     self.fence().await?;
                 }
                 let ledger = self.ledger.as_deref_mut().ok_or(Error::Displaced)?;
-                let (rows, prepared) = ledger.record_write(prepare, write, plan).await?;
+                let renewals = async {
+                    if let Some(held) = &write.expected {
+                        self.sink.keep_claim(held).await;
+                    }
+                    // The write finds the other writer's checkpoint.
+                    std::future::pending().await
+                };
+                // Comparing a large view with the ledger can take minutes.
+                let (rows, prepared) = tokio::select! {
+                    biased;
+                    recorded = ledger.record_write(prepare, write, plan) => recorded?,
+                    never = renewals => never,
+                };
                 report(prepared);
                 return Ok(rows);
             }

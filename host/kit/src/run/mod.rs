@@ -286,16 +286,16 @@ impl<'a, T: Target> Run<'a, T> {
             sink_id: self.config.sink_id.clone(),
             views: Vec::new(),
         };
+        // The scenarios decide when a worker continues, so a lease must neither delay nor stop one.
+        let terms = LeaseTerms {
+            duration: Duration::ZERO,
+            validity: Duration::from_hours(2),
+            renewal_interval: Duration::from_hours(1),
+        };
         if self.target.is_leased() {
-            // Workers of a run never overlap, so the lease need neither delay nor expire.
-            let terms = LeaseTerms {
-                duration: Duration::ZERO,
-                validity: PATIENCE,
-                ..LeaseTerms::default()
-            };
             return Ok(Checkpointed::leased(sink, self.checkpoint.clone(), terms));
         }
-        Ok(Checkpointed::new(sink, keeper))
+        Ok(Checkpointed::new(sink, keeper).with_terms(terms))
     }
 
     fn start(&mut self) -> Result<(), Problem> {

@@ -14,7 +14,7 @@ use std::task::{Context, Poll};
 
 use mz_sink_config::Config;
 use mz_sink_driver::state::SinkState;
-use mz_sink_driver::{Fence, Meter, Sink};
+use mz_sink_driver::{Fence, Gate, Meter, Sink};
 use mz_sink_protocol::batch::{Access, BatchInfo, BatchRows, PullError, SinkError};
 use mz_sink_protocol::chunk::Chunk;
 use mz_sink_protocol::dead_letter::{Entry, KEY_VIOLATION, Refused};
@@ -269,6 +269,18 @@ impl<S: Sink> Sink for Tracked<S> {
 
     fn meter(&self) -> Option<Meter> {
         self.0.meter()
+    }
+
+    fn gate(&self) -> Option<Gate> {
+        self.0.gate()
+    }
+
+    fn twin(&self) -> Option<Self> {
+        Some(Self(self.0.twin()?, None))
+    }
+
+    async fn keep_claim(&mut self, held: &str) {
+        self.0.keep_claim(held).await;
     }
 
     async fn checkpoint(&mut self) -> Result<Option<String>, SinkError> {

@@ -5,6 +5,7 @@ use std::io;
 use std::path::Path;
 use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use mz_sink_checkpoints::ledger::LedgerKeys;
 use mz_sink_compare::verification::Verification;
@@ -22,7 +23,7 @@ use super::facts::{Facts, Stored};
 use super::home::Home;
 use super::record::Record;
 use super::selection::{Location, Selection};
-use super::{State, address};
+use super::{State, address, renewal};
 use crate::dead_letters::{ownership, store};
 use crate::escape::one_line;
 
@@ -320,6 +321,14 @@ impl State {
 impl SinkState for State {
     fn last_comparison(&self) -> Option<Verification> {
         self.verification()
+    }
+
+    fn renew_claim(&self, valid_for: Option<Duration>) {
+        renewal::set(&self.config, valid_for);
+    }
+
+    fn is_claim_renewed(&self) -> bool {
+        renewal::is_valid(&self.config)
     }
 
     fn spec(&self) -> &SinkSpec {

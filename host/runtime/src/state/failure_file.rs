@@ -21,6 +21,9 @@ pub(crate) const RUN_EXTENSION: &str = "run";
 /// The extension of the file that says which dead letters' rows were delivered since.
 pub(crate) const DELIVERED_EXTENSION: &str = "delivered";
 
+/// The extension of the file in which a long write renews its claim.
+pub(crate) const RENEWAL_EXTENSION: &str = "renewal";
+
 /// The name of the failure file under `serve`, where each sink has a folder of its own.
 pub(crate) const SERVED: &str = "last.failure";
 

@@ -21,6 +21,7 @@ pub(crate) mod failure_file;
 mod home;
 mod named;
 pub(crate) mod record;
+mod renewal;
 mod selection;
 mod verification;
 

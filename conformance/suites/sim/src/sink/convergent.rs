@@ -64,6 +64,7 @@ impl Link {
         let active = vec![None; self.sim.state().profile.views];
         for request in self.requests(changes, &active, &[]) {
             point(&self.sim, self.worker, "events").await;
+            self.check_turn();
             self.upsert(request).await?;
         }
         Ok(())

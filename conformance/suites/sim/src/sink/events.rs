@@ -33,6 +33,7 @@ impl Link {
         let is_by_key = self.sim.state().profile.envelope == Envelope::Upsert;
         let (each, mut position) = (self.dice.pick(&[1, 4, 100]), 0);
         for changes in changes.chunks(each) {
+            self.linger().await;
             if is_by_key {
                 self.send_states(changes).await?;
             } else {
@@ -59,6 +60,7 @@ impl Link {
     }
 
     async fn send_effects(&mut self, effects: Vec<Effect>) -> Answer<()> {
+        self.check_turn();
         let id = self.target;
         let sent = wire::send(&self.sim, id, &mut self.dice, move |sim| {
             for effect in &effects {

@@ -40,7 +40,9 @@ impl Link {
         upper: u64,
         apply: impl FnOnce(&mut Target) + Send + 'static,
     ) -> Answer<()> {
+        self.linger().await;
         point(&self.sim, self.worker, "record").await;
+        self.check_turn();
         let id = self.target;
         let sent = wire::send(&self.sim, id, &mut self.dice, move |sim| {
             let target = &mut sim.state().targets[id];

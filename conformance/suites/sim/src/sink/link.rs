@@ -1,5 +1,7 @@
 //! What an instance of the sink needs to reach its target.
 
+use std::time::Duration;
+
 use mz_sink_protocol::batch::{Failure, SinkError};
 use mz_sink_protocol::types::CLOSED;
 
@@ -53,6 +55,37 @@ impl Link {
         };
         self.known = Some(found.clone());
         Ok(found.0)
+    }
+
+    /// In some runs, makes a write outlast every timeout of a claim.
+    pub(super) async fn linger(&mut self) {
+        if !self.sim.state().profile.has_slow_writes() || !self.dice.chance(100) {
+            return;
+        }
+        self.sim.state().count("a slow write");
+        for _ in 0..self.dice.within(1..=70) {
+            if self.sim.state().calm {
+                return;
+            }
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
+    }
+
+    /// Checks that a request does not follow one of a successor, in a target that cannot refuse it.
+    pub(super) fn check_turn(&self) {
+        let successor = {
+            let mut state = self.sim.state();
+            let is_unfenced = state.profile.stored;
+            let target = &mut state.targets[self.target];
+            let last = target.sender.replace(self.worker);
+            last.filter(|last| is_unfenced && *last != self.worker && target.writer == Some(*last))
+        };
+        if let Some(successor) = successor {
+            let worker = self.worker;
+            self.sim.broken(format!(
+                "worker {worker} sends a request after its successor {successor}"
+            ));
+        }
     }
 
     /// Records the result for the worker, and in the trace.

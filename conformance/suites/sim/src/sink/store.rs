@@ -3,6 +3,7 @@
 
 use mz_sink_driver::CheckpointStore;
 use mz_sink_protocol::batch::{BatchInfo, SinkError};
+use mz_sink_protocol::checkpoint::Checkpoint;
 
 use super::link::{Answer, Link};
 use crate::dice::Dice;
@@ -29,8 +30,8 @@ impl ModelStore {
     async fn try_replace(&mut self, expected: Option<&str>, next: &str) -> Answer<()> {
         point(&self.link.sim, self.link.worker, "replace").await;
         let mut info = self.link.sim.state().texts.get(next).cloned();
-        // A leased sink is not called for the write that stores a checkpoint.
-        if self.link.sim.state().profile.is_leased() {
+        // No sink is called for a renewal or release, nor a leased one for the write of a checkpoint.
+        if self.link.sim.state().profile.is_leased() || is_marked(next) {
             let next = serde_json::from_str(next).ok();
             info = next.map(|next| (BatchInfo::nothing(&next), Vec::new()));
         }
@@ -49,6 +50,14 @@ impl ModelStore {
         point(&self.link.sim, self.link.worker, "replaced").await;
         stored
     }
+}
+
+/// Whether `text` only renews or releases the lease of an earlier checkpoint.
+fn is_marked(text: &str) -> bool {
+    serde_json::from_str(text).is_ok_and(|found: Checkpoint| {
+        let first_word = found.nonce.split(' ').next().unwrap_or_default();
+        first_word.contains("-r") || first_word.ends_with("-closed")
+    })
 }
 
 impl CheckpointStore for ModelStore {
@@ -76,7 +85,7 @@ impl CheckpointStore for ModelStore {
 
     async fn replace(&mut self, expected: Option<&str>, next: &str) -> Answer<()> {
         let replaced = self.try_replace(expected, next).await;
-        self.in_doubt = matches!(replaced, Err(SinkError::Unknown(_)));
+        self.in_doubt = matches!(replaced, Err(SinkError::Unknown(_))) && !is_marked(next);
         self.link.answered("replace", replaced)
     }
 

@@ -35,6 +35,8 @@ pub(crate) struct Target {
     pub(crate) generation: u64,
     /// The worker that changed the checkpoint last.
     pub(crate) writer: Option<WorkerId>,
+    /// The worker that sent the last row.
+    pub(crate) sender: Option<WorkerId>,
     /// The worker that took each epoch.
     pub(crate) epochs: BTreeMap<u64, WorkerId>,
     /// Every stored checkpoint, with its frontier.
@@ -79,6 +81,7 @@ impl Target {
             epoch: 0,
             generation: 0,
             writer: None,
+            sender: None,
             epochs: BTreeMap::new(),
             commits: BTreeMap::new(),
             letters: BTreeSet::new(),

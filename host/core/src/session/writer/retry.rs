@@ -9,6 +9,17 @@ use crate::session::command::{Command, Notice};
 use crate::session::{Now, OnFailure, SessionError};
 
 impl Writer {
+    /// Makes a write that waits for its retry due now.
+    pub(in crate::session) fn end_wait(&mut self, now: Now) {
+        if let State::Waiting {
+            until,
+            then: NextCall::Write(_) | NextCall::Deferred(_),
+        } = &mut self.state
+        {
+            *until = now;
+        }
+    }
+
     /// Schedules the call `then` as a retry of a failed sink call. Gives up instead if the error is
     /// permanent or the retries are exhausted.
     pub(super) fn retry(

@@ -35,6 +35,13 @@ impl Writer {
         self.watched.as_ref().map(waited) < Some(COMMAND_TIMEOUT / 2)
     }
 
+    /// Restarts the wait for the other writer, as a change of its checkpoint would.
+    pub(in crate::session) fn extend_standby(&mut self, now: Now) {
+        if let Some((_, since)) = &mut self.watched {
+            *since = now;
+        }
+    }
+
     /// Returns whether this worker has tried to claim the sink.
     pub(in crate::session) fn has_epoch(&self) -> bool {
         self.epoch > 0

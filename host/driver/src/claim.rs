@@ -1,0 +1,141 @@
+//! A writer's claim on its sink. A worker or a command takes it by storing the next epoch in the
+//! checkpoint.
+//!
+//! | step | the host stores the checkpoint: [`lease`] | the sink stores it: [`watch`] |
+//! | --- | --- | --- |
+//! | take | [`take`] or the session, and then a wait for the predecessor's lease | [`take`] or the session |
+//! | renew | rewrite the checkpoint's nonce | record the renewal in the state directory |
+//! | lose | read the store, and send nothing without a recent read | read the checkpoint through a second instance |
+//! | release | mark the checkpoint, so that a successor need not wait | nothing, because the target refuses late writes |
+//!
+//! Every commit shows a standby that the holder is alive, so only a long call or wait renews a claim.
+
+mod lease;
+mod stored;
+mod take;
+mod watch;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use mz_sink_protocol::batch::{BatchInfo, SinkError};
+use tokio::time::Instant;
+
+use crate::piece_size::Meter;
+pub use lease::LeaseTerms;
+use stored::StoredText;
+pub(crate) use take::{encode, take};
+pub(crate) use watch::Observer;
+
+/// Sets the time after which a sink's requests are held back. `None` lets them all pass.
+pub type Gate = Arc<dyn Fn(Option<Instant>) + Send + Sync>;
+
+/// The limits of the time between two renewals. A worker takes over from a command whose checkpoint is
+/// unchanged for a minute.
+const MIN_RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
+pub(crate) const MAX_RENEWAL_INTERVAL: Duration = Duration::from_secs(20);
+
+pub(crate) struct Claim {
+    pub(crate) terms: LeaseTerms,
+    /// Whether the sink is leased. Its requests have no key by which a target could ignore a late one,
+    /// so it also waits after a failed write, and is stopped instead of paused when its lease expires.
+    pub(crate) is_strict: bool,
+    meter: Option<Meter>,
+    gate: Option<Gate>,
+    renewal_interval: Duration,
+    /// When other processes last had a sign of life.
+    renewed_at: Instant,
+    /// When the work on the unfinished write began.
+    busy_since: Option<Instant>,
+    /// Whether the state directory has a renewal of this writer.
+    has_recorded_renewal: bool,
+    /// The sink's [activity](Self::activity) when a write last failed without a `Retry-After`.
+    failed_at: Option<(u64, Duration)>,
+    /// The epoch that this writer is known to have stored.
+    epoch: Option<u64>,
+    /// Requests from a previous writer or a failed attempt may be in flight until this instant.
+    not_before: Instant,
+    /// The last batch that a leased sink wrote successfully. A retry skips writing this batch again.
+    /// Otherwise, a delayed checkpoint write from the first attempt could land while the retry is
+    /// rewriting the target.
+    applied: Option<BatchInfo>,
+    /// The checkpoint that this writer has committed, unless it has begun another write since.
+    committed: Option<String>,
+    text: StoredText,
+    /// How long the store took for the last check.
+    latency: Duration,
+}
+
+impl Claim {
+    pub(crate) fn new(terms: LeaseTerms, is_strict: bool) -> Self {
+        Self {
+            terms,
+            is_strict,
+            meter: None,
+            gate: None,
+            renewal_interval: Duration::from_secs(10),
+            renewed_at: Instant::now(),
+            busy_since: None,
+            has_recorded_renewal: false,
+            failed_at: None,
+            epoch: None,
+            not_before: Instant::now(),
+            applied: None,
+            committed: None,
+            text: StoredText::default(),
+            latency: Duration::ZERO,
+        }
+    }
+
+    /// Connects the claim to the counters and the gate of its sink.
+    pub(crate) fn connect(&mut self, meter: Option<Meter>, gate: Option<Gate>) {
+        (self.meter, self.gate) = (meter, gate);
+    }
+
+    pub(crate) fn set_renewal_interval(&mut self, interval: Duration) {
+        self.renewal_interval = interval.clamp(MIN_RENEWAL_INTERVAL, MAX_RENEWAL_INTERVAL);
+    }
+
+    /// Records the outcome of a call that writes.
+    pub(crate) fn record(&mut self, outcome: &Result<(), SinkError>) {
+        let is_failure = outcome.as_ref().is_err_and(|error| !asks_to_wait(error));
+        self.failed_at = is_failure.then(|| self.activity());
+    }
+
+    /// Returns the sink's accepted requests, and the time that it has waited for a quota.
+    fn activity(&self) -> (u64, Duration) {
+        let traffic = self.meter.as_ref().map(|meter| meter()).unwrap_or_default();
+        (traffic.accepted, traffic.throttled)
+    }
+
+    /// Returns when the unfinished write needs a renewal. A short write needs none, however long ago
+    /// the last commit was.
+    fn renewal_time(&mut self) -> Instant {
+        let busy_since = *self.busy_since.get_or_insert_with(Instant::now);
+        (self.renewed_at + self.renewal_interval).max(busy_since + MIN_RENEWAL_INTERVAL)
+    }
+
+    /// Whether the claim should be renewed now. The sandbox ends a call that makes no progress, so a
+    /// running call counts as progress, unless it is a retry that has achieved nothing yet.
+    fn is_renewal_due(&mut self) -> bool {
+        self.renewal_time() <= Instant::now() && self.failed_at != Some(self.activity())
+    }
+
+    fn record_commit(&mut self) {
+        (self.renewed_at, self.busy_since, self.failed_at) = (Instant::now(), None, None);
+    }
+}
+
+impl std::fmt::Debug for Claim {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Claim")
+            .field("terms", &self.terms)
+            .field("epoch", &self.epoch)
+            .finish_non_exhaustive()
+    }
+}
+
+/// Whether the target has told the sink when to try again.
+pub(crate) fn asks_to_wait(error: &SinkError) -> bool {
+    matches!(error, SinkError::Retryable(failure) if failure.retry_after_ms.is_some())
+}

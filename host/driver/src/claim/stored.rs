@@ -1,0 +1,98 @@
+//! The marks that a lease holder appends to the first word of its checkpoint's nonce.
+//!
+//! To other writers, including older versions of the host, a marked checkpoint is just another one.
+//! Every write has a new nonce, so a later checkpoint never inherits a mark.
+
+use mz_sink_protocol::checkpoint::Checkpoint;
+
+/// Marks the lease as released.
+const CLOSED: &str = "-closed";
+
+/// Hides a holder's renewals from its session, which still expects the text that it has committed.
+#[derive(Default)]
+pub(super) struct StoredText {
+    renewed: Option<Renewed>,
+    renewals: u64,
+}
+
+struct Renewed {
+    committed: String,
+    stored: String,
+    /// A renewal whose outcome is unknown. It is repeated until it is found in the store.
+    pending: Option<String>,
+}
+
+impl StoredText {
+    /// Returns the text that the store has if the checkpoint is `committed`.
+    pub(super) fn of(&self, committed: Option<&str>) -> Option<String> {
+        match &self.renewed {
+            Some(renewed) if Some(&*renewed.committed) == committed => Some(renewed.stored.clone()),
+            _ => committed.map(str::to_owned),
+        }
+    }
+
+    /// Returns the checkpoint that was `found` in the store, without this holder's renewal.
+    pub(super) fn resolve(&mut self, found: Option<String>) -> Option<String> {
+        let Some(renewed) = &mut self.renewed else {
+            return found;
+        };
+        if let Some(landed) = renewed
+            .pending
+            .take_if(|text| Some(&*text) == found.as_ref())
+        {
+            renewed.stored = landed;
+        }
+        found.map(|text| {
+            if text == renewed.stored {
+                renewed.committed.clone()
+            } else {
+                text
+            }
+        })
+    }
+
+    /// Returns the next renewal of `committed`, unless that checkpoint has another `epoch`.
+    pub(super) fn renewal(&mut self, committed: &str, epoch: u64) -> Option<String> {
+        self.renewed
+            .take_if(|renewed| renewed.committed != committed);
+        if let Some(pending) = self
+            .renewed
+            .as_ref()
+            .and_then(|known| known.pending.clone())
+        {
+            return Some(pending);
+        }
+        self.renewals += 1;
+        let checkpoint = parse(committed).filter(|checkpoint| checkpoint.epoch == epoch)?;
+        let renewal = marked(checkpoint, &format!("-r{}", self.renewals))?;
+        let renewed = self.renewed.get_or_insert_with(|| Renewed {
+            committed: committed.into(),
+            stored: committed.into(),
+            pending: None,
+        });
+        Some(renewed.pending.insert(renewal).clone())
+    }
+}
+
+/// Returns the checkpoint `text` with its lease marked as released. Returns `None` if a command still
+/// holds the sink, because a waiting worker would take the change for a sign of life.
+pub(super) fn closed(text: &str) -> Option<String> {
+    marked(parse(text).filter(|found| !found.is_held())?, CLOSED)
+}
+
+pub(super) fn is_closed(text: &str) -> bool {
+    parse(text).is_some_and(|checkpoint| {
+        let first = checkpoint.nonce.split(' ').next();
+        first.is_some_and(|word| word.ends_with(CLOSED))
+    })
+}
+
+pub(super) fn parse(text: &str) -> Option<Checkpoint> {
+    serde_json::from_str(text).ok()
+}
+
+fn marked(mut checkpoint: Checkpoint, mark: &str) -> Option<String> {
+    let nonce = &mut checkpoint.nonce;
+    nonce.insert_str(nonce.find(' ').unwrap_or(nonce.len()), mark);
+    checkpoint.encode().ok()
+}

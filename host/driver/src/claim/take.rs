@@ -1,0 +1,69 @@
+//! Takes a sink for an operator's command. A worker's session does the same with its own retry policy.
+
+use std::time::Duration;
+
+use mz_sink_protocol::batch::{BatchInfo, SinkError};
+use mz_sink_protocol::checkpoint::Checkpoint;
+use mz_sink_protocol::session::SessionError;
+use tokio::time::Instant;
+
+use super::stored::parse;
+use crate::command::{CommandFailure, resolve};
+use crate::command_rows::Rows;
+use crate::open::refresh;
+use crate::sink::Sink;
+use crate::writer::{WriteError, Writer};
+
+/// How often a command may lose to anything but a worker's ordinary commit.
+const MAX_LOSSES: u32 = 20;
+
+/// How long a command tries to get between the commits of a busy worker. A worker leaves its longest
+/// gap within this time.
+const MAX_RACE: Duration = Duration::from_secs(90);
+
+/// Replaces the checkpoint `stored` with `next`, and returns the checkpoint that was stored.
+///
+/// If another writer gets there first, `replan` computes the next attempt from that writer's checkpoint
+/// and the attempt's number. It does no I/O, so the attempt fits into a busy worker's gap.
+pub(crate) async fn take<S: Sink, E: From<CommandFailure> + From<SessionError>>(
+    writer: &mut Writer<'_, S>,
+    mut stored: Option<String>,
+    mut next: Checkpoint,
+    mut replan: impl FnMut(&Writer<'_, S>, Option<&str>, u32) -> Result<Checkpoint, E>,
+) -> Result<Checkpoint, E> {
+    let (started, mut attempt, mut losses) = (Instant::now(), 1, 0);
+    loop {
+        writer.annotate(&mut next);
+        let (text, expected) = (encode(&next)?, stored.as_deref());
+        let nothing = Rows::none(BatchInfo::nothing(&next));
+        let written = match nothing.write(writer, expected, &text).await {
+            Err(WriteError::Sink(SinkError::Conflict(Some(found))))
+                if is_ordinary_commit(&found, expected) && started.elapsed() < MAX_RACE =>
+            {
+                stored = Some(found);
+                None
+            }
+            written => Some(resolve(writer, written, expected, &text).await),
+        };
+        match written {
+            Some(Ok(())) => return Ok(next),
+            Some(Err(failure)) if failure.is_outdated() && losses + 1 < MAX_LOSSES => {
+                losses += 1;
+                refresh(writer, &mut stored).await?;
+            }
+            Some(Err(failure)) => return Err(failure.into()),
+            None => {}
+        }
+        attempt += 1;
+        next = replan(writer, stored.as_deref(), attempt)?;
+    }
+}
+
+pub(crate) fn encode(checkpoint: &Checkpoint) -> Result<String, CommandFailure> {
+    Ok(checkpoint.encode().map_err(SessionError::from)?)
+}
+
+fn is_ordinary_commit(found: &str, expected: Option<&str>) -> bool {
+    let both = parse(found).zip(expected.and_then(parse));
+    both.is_some_and(|(found, read)| found != read && found.follows(&read))
+}
