@@ -46,6 +46,7 @@ mod resync;
 mod secrets;
 mod start;
 mod subscribe;
+mod takeover;
 mod target;
 mod tenants;
 mod turbopuffer;
@@ -78,6 +79,8 @@ enum Command {
     Redis(redis::Arguments),
     /// Measure the PostgreSQL and Redis sinks with network delay.
     Distance(distance::Arguments),
+    /// Measure how soon a successor and commands get the sink of a busy worker.
+    Takeover(takeover::Arguments),
     /// Measure a resync beside a snapshot, and the cost of the ledger.
     Resync(resync::Arguments),
     /// Measure the snapshot of a leased sink, and its deletes in a shared target.
@@ -157,6 +160,7 @@ async fn main() -> anyhow::Result<()> {
     match Arguments::parse().command {
         Command::Redis(arguments) => redis::measure(&arguments).await,
         Command::Distance(arguments) => distance::measure(&arguments).await,
+        Command::Takeover(arguments) => takeover::measure(&arguments).await,
         Command::Resync(arguments) => resync::measure(&arguments).await,
         Command::Leased(arguments) => leased::measure(&arguments).await,
         Command::Native(arguments) => native::run(arguments).await,

@@ -64,6 +64,9 @@ const RELOAD: &str = "reload";
 /// The benchmark of soft deletes in the PostgreSQL sink.
 const ARCHIVE: &str = "archive";
 
+/// The benchmark of a takeover from a busy worker.
+const TAKEOVER: &str = "takeover";
+
 /// The benchmark of the pause in delivery during a repair.
 const REPAIR: &str = "repair";
 
@@ -88,7 +91,18 @@ pub fn run(arguments: &[String]) -> Result<ExitCode> {
     toolchain::ready()?;
     if matches!(
         arguments.first().map(String::as_str),
-        Some(POSTGRES | REDIS | VERIFY | SCALE | RELOAD | ARCHIVE | REPAIR | DISTANCE | QUOTAS)
+        Some(
+            POSTGRES
+                | REDIS
+                | VERIFY
+                | SCALE
+                | RELOAD
+                | ARCHIVE
+                | REPAIR
+                | DISTANCE
+                | QUOTAS
+                | TAKEOVER
+        )
     ) {
         crate::setup::servers()?;
     }
@@ -127,6 +141,7 @@ pub fn run(arguments: &[String]) -> Result<ExitCode> {
             alone(first, POSTGRES, others)?
         }
         Some((first, others)) if first == RESYNC => alone(RESYNC, TURBOPUFFER, others)?,
+        Some((first, others)) if first == TAKEOVER => alone(TAKEOVER, "minimal-rust", others)?,
         Some((first, others)) if first == LEASED => alone(LEASED, "minimal-rust", others)?,
         Some((first, others)) if first == VERIFY => verify(others)?,
         Some((first, others)) if first == NEIGHBOURS => neighbours(others)?,

@@ -58,6 +58,14 @@ pub fn test(share: &share::Share) -> Result<()> {
         soak(&[target, "--cycles", share.soak_cycles])?;
     }
     soak(&["redis", "--cycles", "20"])?;
+    let seeds = if share.is_full { "20" } else { "1" };
+    soak(&[
+        "lifecycle",
+        "--sink=webhook-by-key",
+        "--handovers=2",
+        "--seeds",
+        seeds,
+    ])?;
     soak(&["lifecycle", "--seed", LIFECYCLE_SEEDS, "--shrink", "0"])?;
     let seeds = if share.is_full { "200" } else { "4" };
     soak(&["lifecycle", "--second-address", "--seeds", seeds])?;

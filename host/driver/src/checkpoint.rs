@@ -128,10 +128,7 @@ impl<S: Sink, C: CheckpointStore> Checkpointed<S, C> {
         let (epoch, is_first) = (rows.info().epoch, expected.is_none());
         let observer = self.observer.as_mut().filter(|_| rows.info().rows > 0);
         let write = self.sink.write(rows, expected, next);
-        let watched = self
-            .claim
-            .watch(write, epoch, observer, self.state.as_ref());
-        let (written, is_dropped) = watched.await;
+        let (written, is_dropped) = self.claim.watch(write, epoch, observer).await;
         self.is_interrupted |= is_dropped;
         if let Some(observer) = &self.observer
             && observer.is_open()
@@ -150,7 +147,7 @@ impl<S: Sink, C: CheckpointStore> Checkpointed<S, C> {
 
 impl<S: Sink, C: CheckpointStore> Sink for Checkpointed<S, C> {
     async fn open(&mut self, views: &[View]) -> Result<Option<String>, SinkError> {
-        self.claim.connect(self.sink.meter(), self.sink.gate());
+        self.claim.connect(&self.sink, self.state.clone());
         (self.observer, self.is_interrupted) = (None, false);
         let own = self.sink.open(views).await?;
         match self.keeper.store() {
@@ -237,7 +234,7 @@ impl<S: Sink, C: CheckpointStore> Sink for Checkpointed<S, C> {
     async fn keep_claim(&mut self, held: &str) {
         match self.keeper.store() {
             Some(store) => self.claim.keep(store, held).await,
-            None => match self.claim.keep_in(self.state.as_ref()).await {},
+            None => match self.claim.keep_in_state().await {},
         }
     }
 

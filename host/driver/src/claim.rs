@@ -22,6 +22,8 @@ use mz_sink_protocol::batch::{BatchInfo, SinkError};
 use tokio::time::Instant;
 
 use crate::piece_size::Meter;
+use crate::sink::Sink;
+use crate::state::{HolderLock, SinkState};
 pub use lease::LeaseTerms;
 use stored::StoredText;
 pub(crate) use take::{encode, take};
@@ -42,6 +44,9 @@ pub(crate) struct Claim {
     pub(crate) is_strict: bool,
     meter: Option<Meter>,
     gate: Option<Gate>,
+    state: Option<Arc<dyn SinkState>>,
+    /// The epoch for which this process has recorded itself as the holder, and its lock.
+    holder: Option<(u64, Option<HolderLock>)>,
     renewal_interval: Duration,
     /// When other processes last had a sign of life.
     renewed_at: Instant,
@@ -73,6 +78,8 @@ impl Claim {
             is_strict,
             meter: None,
             gate: None,
+            state: None,
+            holder: None,
             renewal_interval: Duration::from_secs(10),
             renewed_at: Instant::now(),
             busy_since: None,
@@ -87,9 +94,9 @@ impl Claim {
         }
     }
 
-    /// Connects the claim to the counters and the gate of its sink.
-    pub(crate) fn connect(&mut self, meter: Option<Meter>, gate: Option<Gate>) {
-        (self.meter, self.gate) = (meter, gate);
+    /// Connects the claim to the counters and the gate of its `sink`, and to the sink's `state`.
+    pub(crate) fn connect(&mut self, sink: &impl Sink, state: Option<Arc<dyn SinkState>>) {
+        (self.meter, self.gate, self.state) = (sink.meter(), sink.gate(), state);
     }
 
     pub(crate) fn set_renewal_interval(&mut self, interval: Duration) {

@@ -52,6 +52,9 @@ pub struct Identity {
     pub replaces_component: bool,
 }
 
+/// Shows that the holder of a sink is alive, until it is dropped or its process ends.
+pub type HolderLock = Box<dyn Send + Sync>;
+
 /// The future that [`SinkState::identify`] returns.
 pub type IdentifyFuture<'a> =
     Pin<Box<dyn Future<Output = Result<Identity, SessionError>> + Send + 'a>>;
@@ -107,6 +110,19 @@ pub trait SinkState: std::fmt::Debug + Send + Sync {
 
     /// Returns whether a [renewal](Self::renew_claim) is still valid. May block.
     fn is_claim_renewed(&self) -> bool {
+        false
+    }
+
+    /// Records that this process is the sink's `holder`. May block.
+    fn record_holder(&self, holder: &str) -> Option<HolderLock> {
+        let _ = holder;
+        None
+    }
+
+    /// Returns whether `holder` was [recorded](Self::record_holder) on this machine, and has ended. May
+    /// block.
+    fn has_ended(&self, holder: &str) -> bool {
+        let _ = holder;
         false
     }
 }

@@ -85,11 +85,14 @@ pub fn files(config: &Config) -> Vec<PathBuf> {
 /// # Errors
 /// Returns an error if a file cannot be deleted.
 pub fn remove(config: &Config) -> Result<(), Failure> {
-    use failure_file::{DELIVERED_EXTENSION, EXTENSION, RENEWAL_EXTENSION, RUN_EXTENSION};
+    use failure_file::{
+        DELIVERED_EXTENSION, EXTENSION, HOLDER_EXTENSION, RENEWAL_EXTENSION, RUN_EXTENSION,
+    };
     [
         EXTENSION,
         RUN_EXTENSION,
         DELIVERED_EXTENSION,
+        HOLDER_EXTENSION,
         RENEWAL_EXTENSION,
     ]
     .into_iter()

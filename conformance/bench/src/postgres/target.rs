@@ -120,6 +120,12 @@ impl Target {
         self.is_true(sink, &reached).await
     }
 
+    /// Returns the checkpoint of the sink with the id `bench`, if there is one.
+    pub async fn checkpoint(&self) -> Option<String> {
+        let sql = "SELECT checkpoint FROM mz_wasm_sink WHERE sink_id = 'bench'";
+        Some(self.owner.query_one(sql, &[]).await.ok()?.get(0))
+    }
+
     async fn is_true(&self, sink: &mut Process, sql: &str) -> anyhow::Result<()> {
         let statement = self.owner.prepare(sql).await?;
         while !self

@@ -6,7 +6,8 @@
 //! without harm. No clocks are compared between machines.
 //!
 //! A holder that stops while no request can be in flight releases the lease, by marking its
-//! checkpoint. A successor that replaces exactly that checkpoint does not wait.
+//! checkpoint. A successor that replaces exactly that checkpoint does not wait. Nor does the successor
+//! of an event sink's holder that has died on the same machine.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -17,9 +18,10 @@ use mz_sink_protocol::batch::{BatchInfo, BatchRows, Failure, SinkError};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
-use super::stored::{closed, is_closed};
+use super::stored::{closed, holder_of, is_closed};
 use super::{Claim, Gate};
 use crate::checkpoint_store::CheckpointStore;
+use crate::disk::blocking;
 use crate::sink::Sink;
 
 /// How long an event sink's call is paused for a store that does not respond, before it fails.
@@ -96,7 +98,7 @@ impl Claim {
         next: &str,
     ) -> Result<Lease, SinkError> {
         if has_effects(info) {
-            self.begin(info.epoch).await;
+            self.begin(info.epoch, expected).await;
             // The attempts of a throttled write can each be too short to renew the claim.
             if self.is_renewal_due() {
                 self.check(store, expected).await?;
@@ -140,7 +142,7 @@ impl Claim {
         expected: Option<&str>,
         next: &str,
     ) -> Result<(), SinkError> {
-        self.begin(rows.info().epoch).await;
+        self.begin(rows.info().epoch, expected).await;
         let lease = self.check(store, expected).await?;
         let write = sink.write(rows, None, next.to_owned());
         let written = self.guard(write, store, expected, lease).await;
@@ -168,13 +170,15 @@ impl Claim {
                 break;
             }
         }
-        // Start no wait if there was no other writer, or if it has released its lease.
-        if is_own || expected.is_none_or(is_closed) {
+        // Start no wait if there was no other writer, or if it can send nothing more.
+        let is_over = |text| is_closed(text) || self.has_died(text);
+        if self.epoch != Some(epoch) && (is_own || expected.is_none_or(is_over)) {
             self.epoch = Some(epoch);
         }
         self.acquired(epoch);
         self.committed = Some(next.to_owned());
         self.record_commit();
+        self.record_holder(epoch, Some(next));
         Ok(())
     }
 
@@ -247,10 +251,30 @@ impl Claim {
         }
     }
 
-    async fn begin(&mut self, epoch: u64) {
+    async fn begin(&mut self, epoch: u64, checkpoint: Option<&str>) {
         self.committed = None;
         self.acquired(epoch);
         self.wait().await;
+        self.record_holder(epoch, checkpoint);
+    }
+
+    /// Records that this process has written `checkpoint`, once no earlier writer can send any more.
+    fn record_holder(&mut self, epoch: u64, checkpoint: Option<&str>) {
+        let is_recorded = self.holder.as_ref().is_some_and(|(own, _)| *own == epoch);
+        if self.is_strict || is_recorded || self.not_before > Instant::now() {
+            return;
+        }
+        if let Some((state, holder)) = self.state.as_ref().zip(checkpoint.and_then(holder_of)) {
+            self.holder = Some((epoch, blocking(|| state.record_holder(&holder))));
+        }
+    }
+
+    /// Whether the writer of `checkpoint` is known to have ended. A leased sink still waits for the
+    /// requests that it has left behind.
+    fn has_died(&self, checkpoint: &str) -> bool {
+        let state = self.state.as_ref().filter(|_| !self.is_strict);
+        (state.zip(holder_of(checkpoint)))
+            .is_some_and(|(state, holder)| blocking(|| state.has_ended(&holder)))
     }
 
     /// Waits until no request from a previous writer or a failed attempt can still reach the target.

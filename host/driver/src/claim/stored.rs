@@ -87,6 +87,11 @@ pub(super) fn is_closed(text: &str) -> bool {
     })
 }
 
+/// Identifies the writer of the checkpoint `text`, by its epoch and the random start of its nonces.
+pub(super) fn holder_of(text: &str) -> Option<String> {
+    parse(text).map(|found| format!("{} {:.16}", found.epoch, found.nonce))
+}
+
 pub(super) fn parse(text: &str) -> Option<Checkpoint> {
     serde_json::from_str(text).ok()
 }

@@ -5,7 +5,6 @@
 //! instance reads the checkpoint. Nothing can rewrite the checkpoint without failing the call, so
 //! renewals go to the state directory.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use mz_sink_protocol::batch::SinkError;
@@ -17,7 +16,6 @@ use super::stored::parse;
 use crate::disk::blocking;
 use crate::piece_size::{Meter, Traffic};
 use crate::sink::Sink;
-use crate::state::SinkState;
 
 const TICK: Duration = Duration::from_secs(1);
 
@@ -99,7 +97,6 @@ impl Claim {
         write: impl Future<Output = Result<(), SinkError>>,
         epoch: u64,
         observer: Option<&mut Observer<impl Sink>>,
-        state: Option<&Arc<dyn SinkState>>,
     ) -> (Result<(), SinkError>, bool) {
         let meter = self.meter.clone();
         let successor = async {
@@ -112,10 +109,12 @@ impl Claim {
             biased;
             written = write => (written, false),
             found = successor => (Err(SinkError::Conflict(Some(found))), true),
-            never = self.keep_in(state) => match never {},
+            never = self.keep_in_state() => match never {},
         };
         if written.is_ok() {
-            if let Some(state) = state.filter(|_| std::mem::take(&mut self.has_recorded_renewal)) {
+            if std::mem::take(&mut self.has_recorded_renewal)
+                && let Some(state) = &self.state
+            {
                 blocking(|| state.renew_claim(None));
             }
             self.record_commit();
@@ -124,12 +123,9 @@ impl Claim {
         (written, is_dropped)
     }
 
-    /// Keeps renewing the claim in the sink's `state`.
-    pub(crate) async fn keep_in(
-        &mut self,
-        state: Option<&Arc<dyn SinkState>>,
-    ) -> std::convert::Infallible {
-        let Some(state) = state else {
+    /// Keeps renewing the claim in the sink's state.
+    pub(crate) async fn keep_in_state(&mut self) -> std::convert::Infallible {
+        let Some(state) = self.state.clone() else {
             return std::future::pending().await;
         };
         loop {

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use mz_sink_driver::{CheckpointStore, Checkpointed, LeaseTerms, Sink};
+use mz_sink_driver::{CheckpointStore, Checkpointed, Keeper, LeaseTerms, Sink};
 use mz_sink_protocol::batch::{BatchInfo, BatchRows, Failure, PullError, SinkError};
 use mz_sink_protocol::chunk::Chunk;
 use mz_sink_protocol::types::View;
@@ -11,6 +11,7 @@ use tokio::time::{Instant, sleep};
 
 /// How long a request may be delayed, according to the manual.
 const MARGIN: Duration = Duration::from_secs(5);
+const EVENT_MARGIN: Duration = Duration::from_millis(500);
 
 #[derive(Default)]
 struct State {
@@ -20,6 +21,10 @@ struct State {
     /// The worker that cannot reach the checkpoint store, if any.
     partitioned: Option<u64>,
     loses_commit: bool,
+    /// Whether the workers are event sinks instead of leased ones.
+    sends_events: bool,
+    /// The time that a read takes in addition to the usual one.
+    read_delay: Duration,
 }
 
 /// A fake that acts as both the checkpoint store and the sink of one worker. The sink sends ten
@@ -35,12 +40,20 @@ impl Fake {
         self.state.lock().unwrap()
     }
 
+    fn attached(self) -> Worker {
+        if self.state().sends_events {
+            Checkpointed::new(self.clone(), Keeper::Host(self))
+        } else {
+            Checkpointed::leased(self.clone(), self, LeaseTerms::default())
+        }
+    }
+
     async fn claim(&self, worker: u64) -> Worker {
         let fake = Self {
             worker,
             ..self.clone()
         };
-        let mut sink = Checkpointed::leased(fake.clone(), fake, LeaseTerms::default());
+        let mut sink = fake.attached();
         let stored = sink.open(&[]).await.unwrap();
         sink.write(batch(worker, 0), stored, format!("claim {worker}"))
             .await
@@ -104,7 +117,8 @@ impl CheckpointStore for Fake {
         }
         let found = self.state().checkpoint.clone();
         // Delay the response, so that the checkpoint may be stale when the worker sees it.
-        sleep(Duration::from_millis(900)).await;
+        let delay = self.state().read_delay;
+        sleep(Duration::from_millis(900) + delay).await;
         Ok(found)
     }
 
@@ -171,9 +185,12 @@ impl BatchRows for Batch {
 
 #[tokio::test(start_paused = true)]
 async fn a_replaced_worker_stops_well_before_its_successor_starts() {
-    for fault in ["none", "partition", "kill", "pause"] {
+    let faults = ["none", "partition", "kill", "pause"].into_iter();
+    for (fault, sends_events) in faults.flat_map(|fault| [(fault, false), (fault, true)]) {
+        let margin = if sends_events { EVENT_MARGIN } else { MARGIN };
         for after_ms in (1000..4000).step_by(130) {
             let world = Fake::default();
+            world.state().sends_events = sends_events;
             let mut old = world.claim(1).await;
             let mut writing = Box::pin(write(&mut old, 1000));
             tokio::time::timeout(Duration::from_millis(after_ms), &mut writing)
@@ -196,7 +213,7 @@ async fn a_replaced_worker_stops_well_before_its_successor_starts() {
                 _ => assert!(tokio::join!(writing, takeover).0.is_err()),
             }
             assert!(
-                *world.requests(1).last().unwrap() + MARGIN <= world.requests(2)[0],
+                *world.requests(1).last().unwrap() + margin <= world.requests(2)[0],
                 "{fault} after {after_ms} ms"
             );
             assert_eq!(world.state().checkpoint.as_deref(), Some("batch 2"));
@@ -248,7 +265,7 @@ impl Fake {
             worker,
             ..self.clone()
         };
-        let mut sink = Checkpointed::leased(fake.clone(), fake, LeaseTerms::default());
+        let mut sink = fake.attached();
         let stored = sink.open(&[]).await.unwrap();
         let claim = sink.write(batch(worker, 0), stored, checkpoint(worker, 0));
         claim.await.unwrap();
@@ -318,5 +335,38 @@ async fn a_successor_waits_unless_every_earlier_worker_stopped_cleanly() {
         let waited = world.requests(3)[0] - started;
         assert_eq!(waited >= LeaseTerms::default().duration, waits, "{end}");
         assert!(waits || waited < Duration::from_secs(1), "{end}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_event_sink_only_pauses_for_a_slow_store() {
+    let world = Fake::default();
+    world.state().sends_events = true;
+    let mut worker = world.start(1).await;
+    world.state().read_delay = Duration::from_secs(6);
+    commit(&mut worker, 100).await.unwrap();
+    assert_eq!(world.requests(1).len(), 100);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_crash_or_a_lost_response_during_renewals_leaves_a_usable_checkpoint() {
+    for (sends_events, crashes) in [(false, false), (false, true), (true, false), (true, true)] {
+        let world = Fake::default();
+        world.state().sends_events = sends_events;
+        let mut worker = world.start(1).await;
+        let mut writing = Box::pin(commit(&mut worker, 1000));
+        let running = tokio::time::timeout(Duration::from_secs(45), &mut writing);
+        running.await.unwrap_err();
+        let renewed = world.state().checkpoint.clone().unwrap();
+        assert_eq!(renewed, checkpoint(1, 0).replace("a1-0", "a1-0-r4"));
+        if crashes {
+            drop(writing);
+            commit(&mut world.start(2).await, 1).await.unwrap();
+        } else {
+            world.state().loses_commit = true;
+            writing.await.unwrap();
+        }
+        let committed = checkpoint(1 + u64::from(crashes), 1);
+        assert_eq!(world.state().checkpoint, Some(committed));
     }
 }

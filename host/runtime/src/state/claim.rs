@@ -10,7 +10,7 @@ use std::time::Duration;
 use mz_sink_checkpoints::ledger::LedgerKeys;
 use mz_sink_compare::verification::Verification;
 use mz_sink_driver::ledger::LedgerOptions;
-use mz_sink_driver::state::{IdentifyFuture, Identity, Intent, Opening, SinkState};
+use mz_sink_driver::state::{HolderLock, IdentifyFuture, Identity, Intent, Opening, SinkState};
 use mz_sink_message::{Message, command, text};
 use mz_sink_protocol::catalog::CatalogError;
 use mz_sink_protocol::owner::Claim;
@@ -23,7 +23,7 @@ use super::facts::{Facts, Stored};
 use super::home::Home;
 use super::record::Record;
 use super::selection::{Location, Selection};
-use super::{State, address, renewal};
+use super::{State, address, holder};
 use crate::dead_letters::{ownership, store};
 use crate::escape::one_line;
 
@@ -324,11 +324,19 @@ impl SinkState for State {
     }
 
     fn renew_claim(&self, valid_for: Option<Duration>) {
-        renewal::set(&self.config, valid_for);
+        holder::renew(&self.config, valid_for);
     }
 
     fn is_claim_renewed(&self) -> bool {
-        renewal::is_valid(&self.config)
+        holder::is_renewed(&self.config)
+    }
+
+    fn record_holder(&self, name: &str) -> Option<HolderLock> {
+        Some(Box::new(holder::record(&self.config, name)?))
+    }
+
+    fn has_ended(&self, name: &str) -> bool {
+        holder::has_ended(&self.config, name)
     }
 
     fn spec(&self) -> &SinkSpec {

@@ -24,6 +24,9 @@ pub(crate) const DELIVERED_EXTENSION: &str = "delivered";
 /// The extension of the file in which a long write renews its claim.
 pub(crate) const RENEWAL_EXTENSION: &str = "renewal";
 
+/// The extension of the file that the holder of an event sink keeps locked.
+pub(crate) const HOLDER_EXTENSION: &str = "holder";
+
 /// The name of the failure file under `serve`, where each sink has a folder of its own.
 pub(crate) const SERVED: &str = "last.failure";
 

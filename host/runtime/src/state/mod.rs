@@ -18,10 +18,10 @@ mod claim;
 mod decision;
 mod facts;
 pub(crate) mod failure_file;
+mod holder;
 mod home;
 mod named;
 pub(crate) mod record;
-mod renewal;
 mod selection;
 mod verification;
 

@@ -53,6 +53,7 @@ mod stale_workers;
 mod stock;
 mod subscribe;
 mod tail;
+mod takeover;
 mod turbopuffer_account;
 mod turbopuffer_targets;
 mod turbopuffer_typed;

@@ -52,6 +52,39 @@ impl<T: Target> Scenario<T> {
         self.check_changes(snapshot).await
     }
 
+    /// Replaces `count` workers while their requests hang for longer than any lease. Some are also frozen
+    /// until their successor has caught up. No old event may follow a newer one.
+    pub async fn handovers(&mut self, count: usize, random: &mut Random) -> Result<()> {
+        const IN_FLIGHT: usize = 4;
+        self.sink.has_small_requests = true;
+        self.source.recreate().await?;
+        self.worker = Some(self.sink.spawn(&self.target, "run")?);
+        self.catch_up().await?;
+        for _ in 0..count {
+            let receiver = self.target.receiver().context("the sink is no webhook")?;
+            let hang = Duration::from_secs(11 + random.below(5));
+            let hanging = receiver.arrived() + IN_FLIGHT;
+            receiver.order(vec![Fault::Delay(hang); IN_FLIGHT]);
+            let mut old = self.worker.take().context("no worker")?;
+            BUSY_KEYS.for_each(|key| self.source.put(key, false));
+            self.source.update_input()?;
+            old.until("hanging requests", async |_| receiver.arrived() >= hanging)
+                .await;
+            old.pause(random.below(2) == 0)?;
+            BUSY_KEYS.for_each(|key| self.source.put(key, false));
+            self.source.update_input()?;
+            self.worker = Some(self.sink.spawn(&self.target, "run")?);
+            self.catch_up().await?;
+            if old.runs()? {
+                old.pause(false)?;
+            }
+            let ended = old.end(e2e::PATIENCE).await?;
+            ensure!(ended.code == Some(3), "not fenced\n{}", tail(&ended.output));
+            self.catch_up().await?;
+        }
+        Ok(())
+    }
+
     /// Loses history `count` times, by killing the worker or by restarting Materialize. A receiver
     /// must never hear again of keys that never change, and an index must keep its incarnation.
     pub async fn gaps(&mut self, count: usize, random: &mut Random) -> Result<()> {

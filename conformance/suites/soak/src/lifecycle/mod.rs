@@ -85,6 +85,10 @@ pub struct Options {
     /// the events with the changes of the view.
     #[arg(long, value_name = "NUMBER", group = "mode", requires = "sink")]
     crashes: Option<usize>,
+    /// Instead of the steps, replace this many workers of `--sink webhook-by-key` during a write that
+    /// hangs, at an endpoint where the last request wins.
+    #[arg(long, value_name = "NUMBER", group = "mode", requires = "sink")]
+    handovers: Option<usize>,
     /// Instead of the steps, kill the worker or restart Materialize this often during traffic, on a
     /// server that keeps no history.
     #[arg(long, value_name = "NUMBER", group = "mode")]
@@ -150,6 +154,8 @@ pub async fn run(options: &Options) -> Result<()> {
             plan.repeat(Action::Undamaged(count), 1);
         } else if let Some(count) = options.crashes {
             plan.isolate(Action::Crashes(count));
+        } else if let Some(count) = options.handovers {
+            plan.isolate(Action::Handovers(count));
         } else if let Some(count) = options.gaps {
             plan.isolate(Action::Gaps(count));
         } else if options.damage {
@@ -212,6 +218,7 @@ async fn run_seed(plan: Plan, options: &Options) -> Option<u64> {
         (Some(count), ..) => format!(" --comparisons {count}"),
         (_, Some(count), _) => format!(" --crashes {count}"),
         (.., Some(count)) => format!(" --gaps {count}"),
+        _ if let Some(count) = options.handovers => format!(" --handovers {count}"),
         _ if options.damage => " --damage".into(),
         _ => String::new(),
     };

@@ -129,6 +129,8 @@ pub enum Action {
 
     /// Kills this many workers of a webhook during traffic.
     Crashes(usize),
+    /// Starts a successor this many times during a webhook's long write.
+    Handovers(usize),
     /// Loses history this many times during traffic, on a server without `RETAIN HISTORY`.
     Gaps(usize),
 }

@@ -138,7 +138,7 @@ impl<T: Target> Scenario<T> {
         // These actions choose the rows of the first snapshot.
         if !matches!(
             plan.first_action(),
-            Some(Action::Crashes(_) | Action::Gaps(_))
+            Some(Action::Crashes(_) | Action::Handovers(_) | Action::Gaps(_))
         ) {
             self.settle().await?;
             self.check().await?;

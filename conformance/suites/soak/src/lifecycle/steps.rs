@@ -119,6 +119,7 @@ impl<T: Target> Scenario<T> {
             Action::Damage => self.damage(random).await?,
             Action::Undamaged(count) => self.undamaged(count, random).await?,
             Action::Crashes(count) => self.crashes(count, random).await?,
+            Action::Handovers(count) => self.handovers(count, random).await?,
             Action::Gaps(count) => self.gaps(count, random).await?,
         }
         Ok(())

@@ -19,11 +19,12 @@ use mz_sink_protocol::ledger::Manifest;
 use mz_sink_protocol::other_rows::OtherRows;
 use mz_sink_protocol::owner::{Binding, Claim, Hex, Owner, Stamp};
 use mz_sink_protocol::recovery::{Resync, Settings, SinkSpec};
-use mz_sink_protocol::session::{SessionConfig, SessionError, ViewConfig};
+use mz_sink_protocol::session::{Outcome, SessionConfig, SessionError, ViewConfig};
 use mz_sink_protocol::types::{Envelope, Guarantee, View};
 use mz_sink_replay::read::ReplayOptions;
 use mz_sink_replay::wrong_row;
 use serde_json::{Value, json};
+use tokio::time::Instant;
 
 use super::source::{Change, Connection, History, Rows};
 use super::target::{Model, Service, Stop};
@@ -37,9 +38,18 @@ struct State {
     spec: SinkSpec,
     ledger: MemoryLedger,
     views: Arc<Mutex<Vec<View>>>,
+    renewed_until: Arc<Mutex<Option<Instant>>>,
 }
 
 impl SinkState for State {
+    fn renew_claim(&self, valid_for: Option<Duration>) {
+        *self.renewed_until.lock().unwrap() = valid_for.map(|time| Instant::now() + time);
+    }
+
+    fn is_claim_renewed(&self) -> bool {
+        *self.renewed_until.lock().unwrap() > Some(Instant::now())
+    }
+
     fn spec(&self) -> &SinkSpec {
         &self.spec
     }
@@ -105,6 +115,7 @@ pub struct Deployment {
     ledger: MemoryLedger,
     letters: Arc<LetterFile>,
     views: Arc<Mutex<Vec<View>>>,
+    renewed_until: Arc<Mutex<Option<Instant>>>,
 }
 
 impl Deployment {
@@ -122,6 +133,7 @@ impl Deployment {
             ledger: MemoryLedger::default(),
             letters: Arc::default(),
             views: Arc::default(),
+            renewed_until: Arc::default(),
         }
     }
 
@@ -241,6 +253,7 @@ impl Deployment {
             spec: spec.clone(),
             ledger,
             views,
+            renewed_until: self.renewed_until.clone(),
         }));
         (sink, config, spec)
     }
@@ -249,7 +262,7 @@ impl Deployment {
         self.history.lock().unwrap().now
     }
 
-    fn has_caught_up(&self) -> bool {
+    pub fn has_caught_up(&self) -> bool {
         let stored = self.service().checkpoint.clone();
         stored.and_then(|text| Checkpoint::parse(&text, "s").unwrap().frontier) > Some(self.now())
     }
@@ -269,7 +282,22 @@ impl Deployment {
     /// Runs a worker until it has caught up, or `stop` ends it after `requests` requests. Returns
     /// whether it has caught up, or how it has ended.
     pub async fn try_run(&self, requests: u64, stop: Stop) -> Result<bool, String> {
-        let (sink, session, spec) = self.start(requests, stop);
+        tokio::select! {
+            biased;
+            outcome = self.worker(requests, stop, None) => Err(format!("{outcome:?}")),
+            () = self.until(|| self.has_caught_up() || self.service().is_stopped) => Ok(self.has_caught_up()),
+        }
+    }
+
+    /// Runs a worker until it ends by itself. With `take_over_after`, it begins as a standby.
+    pub async fn worker(
+        &self,
+        requests: u64,
+        stop: Stop,
+        take_over_after: Option<Duration>,
+    ) -> Outcome {
+        let (sink, mut session, spec) = self.start(requests, stop);
+        session.take_over_after = take_over_after;
         let sources = (0..spec.peak_connections(&session)).map(|_| Connection::new(&self.history));
         let services = Services {
             ledger: Some(LedgerOptions::new(self.ledger.clone())),
@@ -286,11 +314,7 @@ impl Deployment {
             shutdown,
             sink_threads: None,
         };
-        tokio::select! {
-            biased;
-            outcome = run_spec(sources, sink, options, spec, services) => Err(format!("{outcome:?}")),
-            () = self.until(|| self.has_caught_up() || self.service().is_stopped) => Ok(self.has_caught_up()),
-        }
+        run_spec(sources, sink, options, spec, services).await
     }
 
     pub async fn run(&self, requests: u64, stop: Stop) -> bool {

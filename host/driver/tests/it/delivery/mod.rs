@@ -4,6 +4,7 @@
 mod deployment;
 mod interruptions;
 mod source;
+mod takeover;
 mod target;
 
 use mz_sink_protocol::delivery::DeliveryMode;

@@ -50,6 +50,10 @@ pub struct Service {
     /// Whether the current run can do nothing more.
     pub is_stopped: bool,
     pub traffic: Traffic,
+    /// If set, each row takes this long, and is a request of its own in every mode.
+    pub row_time: Option<Duration>,
+    /// How many claims of a command lose to a commit of the worker.
+    pub lost_claims: u32,
 }
 
 impl Service {
@@ -78,6 +82,14 @@ impl Service {
         }
         self.received.push(received);
         Ok(None)
+    }
+
+    /// Lets the worker commit just before a claim, if one is still to be lost.
+    fn race(&mut self) {
+        if let Some(stored) = self.checkpoint.as_mut().filter(|_| self.lost_claims > 0) {
+            self.lost_claims -= 1;
+            *stored = stored.replacen(r#""nonce":""#, r#""nonce":"0"#, 1);
+        }
     }
 
     fn admit(&mut self) -> Result<(), SinkError> {
@@ -193,6 +205,11 @@ impl Sink for Model {
                 if !is_whole {
                     self.response().await;
                 }
+                let row_time = self.service().row_time;
+                if let Some(time) = row_time {
+                    self.service().traffic.requests += u64::from(is_whole);
+                    tokio::time::sleep(time).await;
+                }
             }
             for (position, category) in rejected {
                 rows.reject(position, category, "as planned").unwrap();
@@ -209,6 +226,10 @@ impl Sink for Model {
     fn meter(&self) -> Option<Meter> {
         let sink = self.clone();
         Some(Arc::new(move || sink.service().traffic))
+    }
+
+    fn twin(&self) -> Option<Self> {
+        Some(self.clone())
     }
 
     async fn close(&mut self) {}
@@ -238,6 +259,7 @@ impl CheckpointStore for Model {
     }
 
     async fn replace(&mut self, expected: Option<&str>, next: &str) -> Result<(), SinkError> {
+        self.service().race();
         self.prepare(expected, next).await?;
         self.service().checkpoint = Some(next.into());
         Ok(())

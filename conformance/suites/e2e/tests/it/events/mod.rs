@@ -5,6 +5,7 @@ mod checkpoints;
 mod endpoints;
 mod flink;
 mod matrix;
+mod takeover;
 mod webhook;
 
 use e2e::{Ended, Host, PATIENCE, Table, World, edited, guest};
