@@ -18,7 +18,7 @@ use mz_sink_protocol::other_rows::Occupancy;
 use mz_sink_protocol::types::{Frontier, View};
 
 use crate::checkpoint_store::CheckpointStore;
-use crate::claim::{Claim, LeaseTerms, Observer};
+use crate::claim::{Claim, LeaseTerms, Observer, boxed};
 use crate::piece_size::Meter;
 use crate::sink::{Fence, Page, ReadBack, Retire, Sink};
 use crate::state::SinkState;
@@ -127,7 +127,7 @@ impl<S: Sink, C: CheckpointStore> Checkpointed<S, C> {
     ) -> Result<(), SinkError> {
         let (epoch, is_first) = (rows.info().epoch, expected.is_none());
         let observer = self.observer.as_mut().filter(|_| rows.info().rows > 0);
-        let write = self.sink.write(rows, expected, next);
+        let write = boxed(|| self.sink.write(rows, expected, next));
         let (written, is_dropped) = self.claim.watch(write, epoch, observer).await;
         self.is_interrupted |= is_dropped;
         if let Some(observer) = &self.observer
@@ -189,7 +189,7 @@ impl<S: Sink, C: CheckpointStore> Sink for Checkpointed<S, C> {
         let mut has_own_checkpoint = false;
         let write = async {
             // The checkpoint is in the host's store, so the sink is told to expect none.
-            let written = sink.write(rows, None, next.clone()).await;
+            let written = boxed(|| sink.write(rows, None, next.clone())).await;
             has_own_checkpoint = matches!(written, Err(SinkError::Conflict(_)));
             written
         };
@@ -251,7 +251,7 @@ impl<S: Sink, C: CheckpointStore> Sink for Checkpointed<S, C> {
     }
 
     async fn maintain(&mut self, committed: Frontier) -> Result<(), SinkError> {
-        let maintenance = self.sink.maintain(committed);
+        let maintenance = boxed(|| self.sink.maintain(committed));
         let Some(store) = self.keeper.store() else {
             return maintenance.await;
         };
@@ -285,7 +285,7 @@ impl<S: Retire, C: CheckpointStore> Retire for Checkpointed<S, C> {
         };
         if self.claim.is_strict {
             self.claim.wait().await;
-            let removal = self.sink.retire(expected, keep_data);
+            let removal = boxed(|| self.sink.retire(expected, keep_data));
             self.claim.run(removal, store).await?;
         }
         self.claim.remove(store, expected).await?;

@@ -15,6 +15,7 @@ mod stored;
 mod take;
 mod watch;
 
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -140,6 +141,12 @@ impl std::fmt::Debug for Claim {
             .field("epoch", &self.epoch)
             .finish_non_exhaustive()
     }
+}
+
+/// Puts the future of a `call` on the heap. The futures of sinks and stores are large, and an unoptimised
+/// build would copy them to the stack of every function that wraps them.
+pub(crate) fn boxed<F: Future>(call: impl FnOnce() -> F) -> Pin<Box<F>> {
+    Box::pin(call())
 }
 
 /// Whether the target has told the sink when to try again.

@@ -19,7 +19,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use super::stored::{closed, holder_of, is_closed};
-use super::{Claim, Gate};
+use super::{Claim, Gate, boxed};
 use crate::checkpoint_store::CheckpointStore;
 use crate::disk::blocking;
 use crate::sink::Sink;
@@ -85,7 +85,7 @@ impl Claim {
         &mut self,
         store: &mut impl CheckpointStore,
     ) -> Result<Option<String>, SinkError> {
-        Ok(self.text.resolve(store.read().await?))
+        Ok(self.text.resolve(boxed(|| store.read()).await?))
     }
 
     /// Begins a write of an event sink. Checks the store first, so that a replaced worker sends nothing,
@@ -106,7 +106,7 @@ impl Claim {
         }
         loop {
             let (checked_at, stored) = (Instant::now(), self.text.of(expected));
-            let prepared = store.prepare(stored.as_deref(), next).await;
+            let prepared = boxed(|| store.prepare(stored.as_deref(), next)).await;
             if !self.is_repeatable(prepared, stored, expected)? {
                 return Ok(self.lease(checked_at));
             }
@@ -144,7 +144,7 @@ impl Claim {
     ) -> Result<(), SinkError> {
         self.begin(rows.info().epoch, expected).await;
         let lease = self.check(store, expected).await?;
-        let write = sink.write(rows, None, next.to_owned());
+        let write = boxed(|| sink.write(rows, None, next.to_owned()));
         let written = self.guard(write, store, expected, lease).await;
         if written.is_err() {
             self.not_before = Instant::now() + self.terms.duration;
@@ -165,7 +165,7 @@ impl Claim {
         let is_own = self.committed.take().as_deref() == expected;
         loop {
             let stored = self.text.of(expected);
-            let replaced = store.replace(stored.as_deref(), next).await;
+            let replaced = boxed(|| store.replace(stored.as_deref(), next)).await;
             if !self.is_repeatable(replaced, stored, expected)? {
                 break;
             }
@@ -191,7 +191,7 @@ impl Claim {
         self.committed = None;
         loop {
             let stored = self.text.of(Some(expected));
-            let removed = store.remove(stored.as_deref().unwrap_or(expected)).await;
+            let removed = boxed(|| store.remove(stored.as_deref().unwrap_or(expected))).await;
             if !self.is_repeatable(removed, stored, Some(expected))? {
                 return Ok(());
             }
@@ -239,7 +239,7 @@ impl Claim {
         };
         self.epoch = None;
         let stored = self.text.of(Some(&committed));
-        let release = store.replace(stored.as_deref(), &closed);
+        let release = boxed(|| store.replace(stored.as_deref(), &closed));
         if !matches!(timeout(self.terms.validity, release).await, Ok(Ok(()))) {
             tracing::debug!("the lease was not released");
         }
@@ -316,16 +316,16 @@ impl Claim {
         let found = match own.and_then(|(text, epoch)| self.text.renewal(text, epoch)) {
             Some(renewal) => {
                 let stored = self.text.of(expected);
-                let found = match store.replace(stored.as_deref(), &renewal).await {
+                let found = match boxed(|| store.replace(stored.as_deref(), &renewal)).await {
                     Ok(()) => Some(renewal),
                     Err(SinkError::Conflict(found)) => found,
                     // A read is enough to continue, and the renewal is repeated later.
-                    Err(_) => store.read().await?,
+                    Err(_) => boxed(|| store.read()).await?,
                 };
                 self.renewed_at = checked_at;
                 found
             }
-            None => store.read().await?,
+            None => boxed(|| store.read()).await?,
         };
         match self.text.resolve(found) {
             found if found.as_deref() == expected => Ok(self.lease(checked_at)),

@@ -11,8 +11,8 @@ use mz_sink_protocol::batch::SinkError;
 use mz_sink_protocol::types::View;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::Claim;
 use super::stored::parse;
+use super::{Claim, boxed};
 use crate::disk::blocking;
 use crate::piece_size::{Meter, Traffic};
 use crate::sink::Sink;
@@ -53,9 +53,9 @@ impl<S: Sink> Observer<S> {
 
     pub(crate) async fn checkpoint(&mut self) -> Result<Option<String>, SinkError> {
         let found = if std::mem::take(&mut self.is_open) {
-            self.sink.checkpoint().await?
+            boxed(|| self.sink.checkpoint()).await?
         } else {
-            self.sink.open(&self.views).await?
+            boxed(|| self.sink.open(&self.views)).await?
         };
         self.is_open = true;
         Ok(found)

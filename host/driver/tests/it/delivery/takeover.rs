@@ -131,7 +131,8 @@ async fn a_command_outlasts_the_commits_of_a_busy_worker() {
         let before = tag();
         sink.service().lost_claims = 200;
         assert!(sink.replay(PLENTY, Stop::Quota).await, "{mode:?}");
-        assert_eq!(sink.service().rows, sink.view(), "{mode:?}");
+        let view = sink.view();
+        assert_eq!(sink.service().rows, view, "{mode:?}");
         assert!(before.is_some() && tag() == before, "{mode:?}");
     }
 }
