@@ -20,6 +20,8 @@ pub(crate) enum ModelBug {
     SnapshotKeysAsChanges,
     /// A lost response is treated as a success.
     UnknownIsDone,
+    /// An event sink checks the store only before a write, and its successor does not wait.
+    EventsWithoutLease,
 }
 
 /// The code that contains the bug.
@@ -45,7 +47,7 @@ const fn model(name: &'static str, bug: ModelBug) -> Bug {
     Bug { name, place }
 }
 
-const SINK_BUGS: [Bug; 7] = [
+const SINK_BUGS: [Bug; 8] = [
     model("checkpoint-before-data", ModelBug::CheckpointBeforeData),
     model("tombstone-as-delete", ModelBug::TombstoneAsDelete),
     model("claim-without-compare", ModelBug::ClaimWithoutCompare),
@@ -53,6 +55,7 @@ const SINK_BUGS: [Bug; 7] = [
     model("silent-reject", ModelBug::SilentReject),
     model("snapshot-keys-as-changes", ModelBug::SnapshotKeysAsChanges),
     model("unknown-is-done", ModelBug::UnknownIsDone),
+    model("events-without-lease", ModelBug::EventsWithoutLease),
 ];
 
 #[cfg(not(feature = "planted-bugs"))]

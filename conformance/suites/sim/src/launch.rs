@@ -18,6 +18,7 @@ use mz_sink_protocol::session::{Notice, OnKeyViolation, Outcome, ReadPlan, Sessi
 use mz_sink_protocol::steer::{Operator, SteerError, ask_for_snapshot};
 use tokio::sync::watch;
 
+use crate::bug::ModelBug;
 use crate::dice::Dice;
 use crate::ids::{TargetId, WorkerId};
 use crate::livelock::livelock;
@@ -67,6 +68,13 @@ impl Starting {
         };
         let mut store = || ModelStore::new(sim.clone(), id, target, dice.fork());
         let sink = match (kind, stored) {
+            (Kind::AtLeastOnce, true) if sim.has_bug(ModelBug::EventsWithoutLease) => {
+                Checkpointed::new(sink, Keeper::Host(store())).with_terms(LeaseTerms {
+                    duration: Duration::ZERO,
+                    validity: Duration::from_hours(2),
+                    renewal_interval: Duration::from_hours(1),
+                })
+            }
             (Kind::AtLeastOnce, true) => Checkpointed::new(sink, Keeper::Host(store())),
             (Kind::AtLeastOnce, false) => Checkpointed::new(sink, Keeper::SinkToBeSeen),
             (_, true) => Checkpointed::leased(sink, store(), LeaseTerms::default()),
