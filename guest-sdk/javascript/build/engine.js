@@ -16,6 +16,9 @@ const EXPORTS = new Map([
   ['retirement', ['retirement', 'belongings', 'retire']],
 ]);
 
+/** The files of the SDK that make an engine. */
+const BUILDERS = ['./binary.js', './componentize.js', './preinitialize.js', './snapshot.js'];
+
 /**
  * Builds the engine, unless an earlier build of any project has needed the same one.
  *
@@ -37,10 +40,11 @@ export async function engineFor(project, { wit, features, imports, exported }) {
     }),
   ].join('\n');
   const inputs = { source, features, world: project.world, files: await witFiles(project, wit) };
-  // The manifest pins the versions of the tools.
-  const tools = [JSON.parse(await read('../package.json')).dependencies, await read('./componentize.js')];
+  // After an upgrade of the SDK, the installed compiler need not be the one that it asks for.
+  const compiler = new URL('../package.json', import.meta.resolve('@bytecodealliance/componentize-js')).href;
+  const tools = [JSON.parse(await read(compiler)).version, ...(await Promise.all(BUILDERS.map(read)))];
   return cached(JSON.stringify([inputs, tools]), async () => {
-    console.log('building the JavaScript engine for this world; later builds will reuse it');
+    console.log('building the JavaScript engine for these capabilities, once; later builds of all projects reuse it');
     return (await import('./componentize.js')).componentize(inputs);
   });
 }

@@ -5,6 +5,8 @@ import { SourceMap } from 'node:module';
 import { relative, resolve } from 'node:path';
 import { fileURLToPath } from 'node:url';
 
+import { disableOptimizer } from './baseline.js';
+import { sectionsOf } from './binary.js';
 import { Refusal } from './refusal.js';
 
 const SDK = fileURLToPath(new URL('..', import.meta.url));
@@ -17,6 +19,7 @@ const HARMLESS = /^(wasi_snapshot_preview1|wasi:clocks\/|wasi:io\/poll|wasi:rand
 
 /** Throws a `Refusal` unless the sink loads and describes itself. */
 export async function checkLoading(engine, { code, map }, folder) {
+  disableOptimizer();
   const module = await WebAssembly.compile(largestModule(engine));
   const imports = { wasi_snapshot_preview1: {} };
   for (const { module: from, name } of WebAssembly.Module.imports(module)) {
@@ -59,18 +62,8 @@ const unavailable = (from) => () => {
 
 /** The interpreter. The component's other modules only adapt its calls. */
 function largestModule(component) {
-  let largest = component.subarray(0, 0);
-  for (let at = 8; at < component.length; ) {
-    const id = component[at++];
-    let size = 0;
-    for (let shift = 0, byte = 0x80; byte & 0x80; shift += 7) {
-      byte = component[at++];
-      size |= (byte & 0x7f) << shift;
-    }
-    if (id === CORE_MODULE && size > largest.length) largest = component.subarray(at, at + size);
-    at += size;
-  }
-  return largest;
+  const modules = sectionsOf(component).filter(({ id }) => id === CORE_MODULE);
+  return modules.map(({ content }) => content).sort((a, b) => b.length - a.length)[0];
 }
 
 /** What was thrown and where. `reason` has the stack trace after its first line. */

@@ -13,6 +13,7 @@
 //! runs without faults. Some then run again, with one fault at each call that the sink has made.
 //! This crate knows no files, arguments or components: [`Target`] gives it instances of a sink.
 
+mod activity;
 mod attack;
 mod declared;
 mod described;

@@ -7,6 +7,7 @@ use mz_sink_protocol::batch::Failure;
 use mz_sink_sandbox::Hazard;
 use tokio::sync::{mpsc, oneshot, watch};
 
+use crate::activity::Activity;
 use crate::fault::{Fault, Point};
 use crate::quota::Quota;
 use crate::responses::ItemError;
@@ -82,6 +83,7 @@ pub(crate) struct Log {
 #[derive(Clone)]
 pub(crate) struct Record {
     log: Arc<Mutex<Log>>,
+    pub(crate) activity: Activity,
     pub(crate) strikes: mpsc::UnboundedSender<(usize, Strike)>,
     /// Becomes true when late requests arrive.
     pub(crate) released: watch::Sender<bool>,
@@ -106,6 +108,7 @@ impl Record {
                 quota: scenario.quota.map(Quota::new),
                 ..Log::default()
             })),
+            activity: Activity::new(),
             strikes,
             released: watch::Sender::new(false),
             late: watch::Sender::new(0),

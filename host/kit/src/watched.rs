@@ -101,6 +101,7 @@ fn batch(info: &BatchInfo, views: &[String]) -> String {
 impl<S: Sink> Sink for Watched<S> {
     async fn open(&mut self, views: &[View]) -> Result<Option<String>, SinkError> {
         self.views = views.iter().map(|view| view.name.clone()).collect();
+        let _call = self.tap.record.activity.begin_call();
         let opened = self.sink.open(views).await;
         let stored = opened.as_ref().ok().and_then(Option::as_deref);
         self.tap.record.gets(stored);
@@ -109,6 +110,7 @@ impl<S: Sink> Sink for Watched<S> {
     }
 
     async fn checkpoint(&mut self) -> Result<Option<String>, SinkError> {
+        let _call = self.tap.record.activity.begin_call();
         let read = self.sink.checkpoint().await;
         let stored = read.as_ref().ok().and_then(Option::as_deref);
         self.tap.record.gets(stored);
@@ -129,13 +131,20 @@ impl<S: Sink> Sink for Watched<S> {
         ));
         self.tap.record.log().checkpoints.insert(next.clone());
         let (next_shown, given) = (self.shown(Some(&next)), next.clone());
+        let has_rows = rows.info().rows > 0;
         let rows = Box::new(Pulled {
             rows,
             tap: self.tap.clone(),
         });
+        let _call = self.tap.record.activity.begin_call();
         let written = self.sink.write(rows, expected, next).await;
         match &written {
-            Ok(()) => self.tap.record.log().traceback.clear(),
+            Ok(()) => {
+                self.tap.record.log().traceback.clear();
+                if has_rows {
+                    self.tap.record.activity.record_step(given);
+                }
+            }
             Err(SinkError::Conflict(None)) => {}
             Err(SinkError::Conflict(Some(found))) => {
                 self.tap.record.log().returned.insert(found.clone());
@@ -156,6 +165,7 @@ impl<S: Sink> Sink for Watched<S> {
     }
 
     async fn maintain(&mut self, committed: Frontier) -> Result<(), SinkError> {
+        let _call = self.tap.record.activity.begin_call();
         let maintained = self.sink.maintain(committed).await;
         self.ended("maintenance", &maintained, "success");
         maintained
@@ -166,6 +176,7 @@ impl<S: Sink> Sink for Watched<S> {
     }
 
     async fn close(&mut self) {
+        let _call = self.tap.record.activity.begin_call();
         self.sink.close().await;
     }
 }
@@ -178,7 +189,10 @@ impl<S: ReadBack> ReadBack for Watched<S> {
         max: u32,
     ) -> Result<Option<Page>, SinkError> {
         let most = max.min(PAGE);
+        let _call = self.tap.record.activity.begin_call();
         let page = self.sink.rows(view, after, most).await?;
+        let rows = page.as_ref().map(|page| &page.rows);
+        self.tap.record.activity.record_step((view, rows));
         if let Some(page) = page.as_ref().filter(|page| page.next.is_none()) {
             let rows = mz_sink_compare::count(&page.rows).unwrap_or(0);
             self.tap.record.reads_last_page(rows, most);
@@ -189,10 +203,12 @@ impl<S: ReadBack> ReadBack for Watched<S> {
 
 impl<S: Retire> Retire for Watched<S> {
     async fn belongings(&mut self) -> Result<Option<Vec<String>>, SinkError> {
+        let _call = self.tap.record.activity.begin_call();
         self.sink.belongings().await
     }
 
     async fn retire(&mut self, expected: &str, keep_data: bool) -> Result<bool, SinkError> {
+        let _call = self.tap.record.activity.begin_call();
         self.sink.retire(expected, keep_data).await
     }
 }
@@ -221,6 +237,7 @@ impl BatchRows for Pulled {
     }
 
     fn acknowledge(&mut self, rows: std::ops::Range<u64>) {
+        self.tap.record.activity.record_step(&rows);
         self.rows.acknowledge(rows);
     }
 

@@ -152,7 +152,7 @@ impl SinkComponent {
         let script = is_engine.then(|| binary.detach_script()).transpose()?;
         let shape = |e: wasmtime::Error| LoadError::Shape(clean(&format!("{e:#}"), 1024));
         let link = || {
-            let component = compiled(engine, &binary, is_engine)?;
+            let component = compiled(engine, &binary)?;
             let pre =
                 linker(engine, &component).and_then(|linker| linker.instantiate_pre(&component));
             pre.map_err(shape)
@@ -341,16 +341,15 @@ fn not_described(error: wasmtime::Error, cpu_timeout: Duration) -> LoadError {
 }
 
 /// Returns the compiled component from the cache, or compiles and caches it.
-fn compiled(engine: &Engine, binary: &Binary, is_engine: bool) -> Result<Component, LoadError> {
+fn compiled(engine: &Engine, binary: &Binary) -> Result<Component, LoadError> {
     let cached = |wasm| {
         engine
             .cache
             .as_ref()?
             .get(wasm, &Origin::new(wasm, &binary.digest))
     };
-    // Editing a script does not change its engine, so optimising the engine pays off.
-    let is_rebuilt_often = !is_engine && binary.bytes.len() >= BASELINE_SIZE;
-    let baseline = engine.baseline.as_ref().filter(|_| is_rebuilt_often);
+    let is_large = binary.bytes.len() >= BASELINE_SIZE;
+    let baseline = engine.baseline.as_ref().filter(|_| is_large);
     let lookup = || cached(&engine.wasm).or_else(|| cached(baseline?));
     if let Some(component) = lookup() {
         return Ok(component);

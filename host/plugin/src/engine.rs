@@ -54,7 +54,7 @@ impl Default for EngineOptions {
 #[derive(Clone)]
 pub struct Engine {
     pub(crate) wasm: wasmtime::Engine,
-    /// Winch, for large components without a script that are not in the cache as optimised code.
+    /// Winch, for large components that are not in the cache as optimised code.
     pub(crate) baseline: Option<wasmtime::Engine>,
     pub(crate) cache: Option<Cache>,
     /// `None` disables compilation, so that only cached components can be loaded.
@@ -103,7 +103,7 @@ impl Engine {
     }
 
     /// Compiles large components several times faster, into slower code. This is for `test` and `dev`,
-    /// whose component changes with every edit. Internal.
+    /// which run a component only briefly. Internal.
     #[doc(hidden)]
     #[must_use]
     pub fn with_baseline_compiler(mut self) -> Self {

@@ -19,6 +19,10 @@ pub(crate) fn new(strategy: Strategy, pool: Option<u32>) -> Result<wasmtime::Eng
         .max_wasm_stack(GUEST_STACK)
         // The host's own calls run on the same stack.
         .async_stack_size(2 * GUEST_STACK);
+    if strategy == Strategy::Winch {
+        // Only profilers and debuggers need these tables, and every `test` would load them.
+        config.generate_address_map(false).native_unwind_info(false);
+    }
     if let Some(instances) = pool {
         config.async_stack_zeroing(true);
         config.allocation_strategy(places(instances, &ComponentLimits::default()));

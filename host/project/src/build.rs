@@ -1,16 +1,16 @@
 //! Builds the component of a project with the tools of its language.
 
-use std::ffi::OsStr;
+use std::env;
+use std::ffi::{OsStr, OsString};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::SystemTime;
 
+use crate::candidate::Candidate;
 use crate::compiled::{self, Programs, run, starts};
 use crate::error::Error;
-use crate::inputs::Inputs;
 use crate::language::{Language, install};
-use crate::{manifest, rust, stale};
+use crate::{manifest, rust};
 
 /// A component that was just built.
 #[derive(Debug)]
@@ -40,24 +40,41 @@ pub fn build_with(
     out: Option<&Path>,
     programs: Option<&Path>,
 ) -> Result<Built, Error> {
-    let programs = Programs { first: programs };
+    compile(folder, out, Programs { first: programs })?.install()
+}
+
+/// As [`build`], but leaves the project's component in place, so that the caller can first load the
+/// new one.
+///
+/// # Errors
+/// As [`build`].
+#[doc(hidden)]
+pub fn build_candidate(folder: &Path, out: Option<&Path>) -> Result<Candidate, Error> {
+    compile(folder, out, Programs::default())
+}
+
+/// Always runs the language's tools, because only they know what a build reads.
+fn compile(folder: &Path, out: Option<&Path>, programs: Programs<'_>) -> Result<Candidate, Error> {
     let project = fs::canonicalize(folder).map_err(Error::file(folder))?;
     let (language, name) = manifest::find(&project)?;
     let component = match out {
         Some(out) => std::path::absolute(out).map_err(Error::file(out))?,
         None => project.join(format!("{name}.wasm")),
     };
-    let started = SystemTime::now();
+    let candidate = Candidate::new(Built {
+        component,
+        project: project.clone(),
+    })?;
+    let file = candidate.file();
     match language {
-        Language::Rust => rust::build(&project, &component)?,
-        Language::JavaScript | Language::TypeScript => javascript(&project, &component)?,
-        Language::Python => python(&project, &component)?,
-        Language::C => compiled::c(&project, &component, programs)?,
-        Language::Go => compiled::go(&project, &component, programs)?,
-        Language::Wit => compiled::any(&project, &component, programs)?,
+        Language::Rust => rust::build(&project, file)?,
+        Language::JavaScript | Language::TypeScript => javascript(&project, file)?,
+        Language::Python => python(&project, file)?,
+        Language::C => compiled::c(&project, file, programs)?,
+        Language::Go => compiled::go(&project, file, programs)?,
+        Language::Wit => compiled::any(&project, file, programs)?,
     }
-    stale::mark_current(&component, started);
-    Ok(Built { component, project })
+    Ok(candidate)
 }
 
 fn javascript(project: &Path, component: &Path) -> Result<(), Error> {
@@ -92,25 +109,34 @@ fn python(project: &Path, component: &Path) -> Result<(), Error> {
                      `apt-get install python3 python3-venv`",
         });
     }
-    let mut probe = Command::new(python);
-    let print_path = "import componentize_py, mz_sink.build, sys; print(*sys.path, sep='\\n')";
-    let probe = probe.args(["-c", print_path]).current_dir(project).output();
-    let Some(probe) = probe.ok().filter(|probe| probe.status.success()) else {
-        return Err(not_installed(project, Language::Python));
+    let command = || {
+        let mut command = Command::new(python);
+        command.envs(python_path(project).map(|path| ("PYTHONPATH", path)));
+        command.current_dir(project);
+        command
     };
-    let path = String::from_utf8_lossy(&probe.stdout);
-    let path: Vec<_> = path.lines().map(|folder| project.join(folder)).collect();
-    let inputs = Inputs::scan(project, &path);
-    if (inputs.as_ref()).is_some_and(|inputs| inputs.are_built(project, component)) {
-        return Ok(());
+    // Finding the packages is quicker than importing them.
+    let probe = "import importlib.util as u, sys; \
+                 sys.exit(not all(map(u.find_spec, ['componentize_py', 'mz_sink'])))";
+    if !starts(command().args(["-c", probe])) {
+        return Err(not_installed(project, Language::Python));
     }
-    let mut tool = Command::new(python);
+    let mut tool = command();
     tool.args(["-m", "mz_sink.build", "--out"]).arg(component);
-    run("componentize-py", tool, project)?;
-    if let Some(inputs) = inputs {
-        inputs.record(project, component);
+    run("componentize-py", tool, project)
+}
+
+/// An import path that begins with the project's `sdk` folder, if its requirements name that. pip
+/// installs a copy, which does not follow the folder.
+fn python_path(project: &Path) -> Option<OsString> {
+    let requirements = manifest::read(&project.join("requirements.txt")).ok()?;
+    let sdk = project.join("sdk/src");
+    let is_required = requirements.lines().any(|line| line.trim() == "./sdk");
+    if !is_required || !sdk.join("mz_sink").is_dir() {
+        return None;
     }
-    Ok(())
+    let inherited = env::var_os("PYTHONPATH").filter(|path| !path.is_empty());
+    env::join_paths(std::iter::once(sdk).chain(inherited.iter().flat_map(env::split_paths))).ok()
 }
 
 fn not_installed(project: &Path, language: Language) -> Error {

@@ -43,11 +43,8 @@ pub(crate) fn write_described(module: &[u8], component: &Path) -> Result<(), Err
     put(component, &encoded.map_err(text).map_err(Error::Encode)?)
 }
 
-/// A build that is interrupted must not leave a partial component.
 fn put(component: &Path, bytes: &[u8]) -> Result<(), Error> {
-    let partial = component.with_extension("partial");
-    fs::write(&partial, bytes).map_err(Error::file(&partial))?;
-    fs::rename(&partial, component).map_err(Error::file(component))
+    fs::write(component, bytes).map_err(Error::file(component))
 }
 
 fn encode(project: &Path, module: &[u8]) -> Result<Vec<u8>, String> {

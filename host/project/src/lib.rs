@@ -10,12 +10,12 @@
 //! Nothing here runs a component or knows what a host grants it.
 
 mod build;
+mod candidate;
 mod compiled;
 mod component;
 mod create;
 mod declare;
 mod error;
-mod inputs;
 mod language;
 mod manifest;
 mod name;
@@ -29,7 +29,9 @@ pub use error::Error;
 pub use language::{Form, Language};
 #[doc(hidden)]
 pub use {
+    build::build_candidate,
+    candidate::Candidate,
     create::create_for,
     declare::{SourceColumn, SourceView},
-    stale::StaleBuild,
+    stale::{StaleBuild, project_of},
 };

@@ -1,4 +1,5 @@
-//! Detects that a project's source has changed since its component was built, without running a tool.
+//! Guesses from modification times that a component is out of date, for commands that build nothing.
+//! The guess only leads to a warning.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -34,26 +35,36 @@ impl StaleBuild {
     /// Returns `None` if `component` is current, or is not the default output of a project.
     #[must_use]
     pub fn of(component: &Path) -> Option<Self> {
-        let component = std::path::absolute(component).ok()?;
-        let project = component.parent()?;
-        let (language, name) = manifest::find(project).ok()?;
-        if !component.ends_with(format!("{name}.wasm")) {
-            return None;
-        }
-        let (built, now) = (modified(&component)?, SystemTime::now());
+        let (project, language) = find_project(component)?;
+        let (built, now) = (modified(component)?, SystemTime::now());
         // No build could catch up with a time in the future.
         let has_changed = |file: &Path| {
             is_source(language, file) && modified(file).is_some_and(|at| built < at && at <= now)
         };
-        let source = find_file(project, &has_changed, MAX_DEPTH)?;
+        let source = find_file(&project, &has_changed, MAX_DEPTH)?;
         Some(Self {
-            source: source.strip_prefix(project).ok()?.to_owned(),
-            project: project.to_owned(),
+            source: source.strip_prefix(&project).ok()?.to_owned(),
+            project,
         })
     }
 }
 
-/// Records a build whose tool had nothing to do, for example after a file was saved unchanged.
+/// The directory of the project whose default output is `component`, which need not exist yet.
+#[doc(hidden)]
+#[must_use]
+pub fn project_of(component: &Path) -> Option<PathBuf> {
+    Some(find_project(component)?.0)
+}
+
+fn find_project(component: &Path) -> Option<(PathBuf, Language)> {
+    let component = std::path::absolute(component).ok()?;
+    let project = component.parent()?;
+    let (language, name) = manifest::find(project).ok()?;
+    let is_output = component.ends_with(format!("{name}.wasm"));
+    is_output.then(|| (project.to_owned(), language))
+}
+
+/// Records a build with an unchanged result, for example after a file was saved without an edit.
 pub(crate) fn mark_current(component: &Path, started: SystemTime) {
     if modified(component).is_some_and(|at| at < started) && StaleBuild::of(component).is_some() {
         // A failure costs only a needless warning.
@@ -82,10 +93,9 @@ fn find_file(directory: &Path, matches: &dyn Fn(&Path) -> bool, depth: usize) ->
 fn is_source(language: Language, file: &Path) -> bool {
     let (extensions, manifests): (&[&str], &[&str]) = match language {
         Language::Rust => (&["rs"], &["Cargo.toml", "Cargo.lock"]),
-        Language::JavaScript | Language::TypeScript => (
-            &["js", "mjs", "cjs", "ts", "mts"],
-            &["package.json", "package-lock.json"],
-        ),
+        Language::JavaScript | Language::TypeScript => {
+            (&["js", "mjs", "cjs", "ts", "mts", "json"], &[])
+        }
         Language::Python => (&["py"], &["pyproject.toml", "requirements.txt"]),
         Language::C => (&["c", "h", "cc", "cpp", "hpp"], &["compile_flags.txt"]),
         Language::Go => (&["go"], &["go.mod"]),
@@ -115,7 +125,7 @@ mod tests {
         for (file, seconds, is_stale) in [
             ("src/sink.ts", 30, true),
             ("wit/world.wit", 30, true),
-            ("package-lock.json", 30, true),
+            ("src/names.json", 30, true),
             ("src/sink.ts", 15, false),
             ("src/sink.ts", 4_000_000_000, false),
             ("test/sink.test.ts", 30, false),

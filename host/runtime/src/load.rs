@@ -89,6 +89,13 @@ pub fn development_engine(config: &Config) -> Result<Engine, Failure> {
     Ok(engine(Some(config), None)?.with_baseline_compiler())
 }
 
+/// Like [`component_only`], with the compiler of [`development_engine`]. Internal.
+#[doc(hidden)]
+pub fn component_quickly(path: &Path, config: Option<&Config>) -> Result<SinkComponent, Failure> {
+    let engine = engine(config, None)?.with_baseline_compiler();
+    load(path, config, None, Some(&engine))
+}
+
 fn wrong(config: Option<&Config>, field: &str, message: Message) -> Failure {
     match config {
         Some(config) => Failure::usage_with("component", config.wrong(field, message).message()),

@@ -77,6 +77,7 @@ pub(crate) fn statements(sql: &str) -> Result<Vec<Vec<Token>>, SqlError> {
 pub fn take_statement(input: &mut String, is_end: bool) -> Option<String> {
     let (mut start, mut end) = (None, 0);
     let consumed = loop {
+        end_comments_at_carriage_returns(input, end);
         match next_token(input, end) {
             Ok(Some(token)) if !token.is_symbol(";") => {
                 (start, end) = (start.or(Some(token.start)), token.end);
@@ -94,6 +95,27 @@ pub fn take_statement(input: &mut String, is_end: bool) -> Option<String> {
     let statement = input[start?..end].to_owned();
     input.drain(..consumed);
     Some(statement)
+}
+
+/// Materialize ends a comment only at a line feed, so a comment would hide the rest of a script whose
+/// lines end with a lone carriage return. This converts those that end the comments at `at`.
+fn end_comments_at_carriage_returns(sql: &mut String, mut at: usize) {
+    loop {
+        let rest = sql[at..].trim_start();
+        at = sql.len() - rest.len();
+        if rest.starts_with("/*")
+            && let Ok(length) = comment_length(rest.as_bytes())
+        {
+            at += length;
+        } else if rest.starts_with("--")
+            && let Some(length) = rest.find(['\r', '\n'])
+        {
+            at += length;
+            sql.replace_range(at..=at, "\n");
+        } else {
+            return;
+        }
+    }
 }
 
 fn skip_blank(sql: &str, mut at: usize) -> Result<usize, SqlError> {
@@ -223,6 +245,11 @@ mod tests {
             ("/* /* */ a; */ b; /* c;", "b", " /* c;"),
             ("a; b; -- c;\n", "a|b", ""),
             (";; -- a\nrows /* ; */;\nb c -- d", "rows", "b c"),
+            (
+                "-- a\rb; /**/ -- c\rd -- e\r'\r';\rf",
+                "b|d -- e\n'\r'",
+                "f",
+            ),
             ("a ';\n'; b 'c;", "a ';\n'", " b 'c;"),
             ("a e'\\uX';", "a e'\\uX';", ""),
         ] {

@@ -187,6 +187,8 @@ def _reason(error: BaseException) -> str:
     reason = f"{type(error).__name__}: {error}"
     if isinstance(error, ModuleNotFoundError):
         reason += ": add its package to requirements.txt, and reinstall the requirements"
+    if isinstance(error, FileNotFoundError) and not os.path.isabs(str(error.filename or "/")):
+        reason += ": a sink has no working directory, so start the path at `Path(__file__).parent`"
     return reason
 
 
@@ -200,7 +202,7 @@ def componentize(
     dependencies = Dependencies(project.folder, [project.module, *project.include, *imported])
     world = _world(project, calls, dependencies)
     component = record and _with_script(project, world, dependencies, record)
-    component = component or _preloaded(project, world, dependencies)
+    component = component or _preloaded(project, world, dependencies, record)
     for warning in dependencies.warnings():
         _warn(warning)
     # An interrupted build must not leave an incomplete component.
@@ -230,16 +232,16 @@ def _with_script(
             capabilities=world.capabilities,
             own_modules=[],
             loader=LOAD_SCRIPT.format(modules=[*modules, *record.libraries(files)]),
-            required_imports=dependencies.required_imports,
+            required_imports=_imports_to_probe(dependencies, record),
             archive=ARCHIVE,
         )
         wit = world.files(project.world and project.folder / "wit", has_script=True)
         archive = dependencies.files(dependencies.installed.values()) | _sdk_files()
         manifest = {"sink": [project.module, project.sink], "modules": top_modules(files)}
+        own = {*files.values()}
+        libraries = {name: path for name, path in record.modules.items() if path not in own}
         try:
-            engine = Engine(app, world.name, wit, archive).cached(
-                {*record.modules.values()} - {*files.values()}
-            )
+            engine = Engine(app, world.name, wit, archive).cached(libraries)
             return attach(engine, zipped({**files, MANIFEST: json.dumps(manifest).encode()}))
         except BuildError:
             obstacle = "imports a library that does not load on its own"
@@ -247,7 +249,22 @@ def _with_script(
     return None
 
 
-def _preloaded(project: Project, world: World, dependencies: Dependencies) -> bytes:
+def _imports_to_probe(dependencies: Dependencies, record: LoadRecord) -> list[str]:
+    """The required imports that the engine must try. Naming a module that a library loads anyway,
+    such as that of its exceptions, must not lead to another engine."""
+    native = {
+        module for each in dependencies.packages if each.native_modules for module in each.top_modules
+    }
+    return [
+        name
+        for name in dependencies.required_imports
+        if name in record.imports or name not in record.modules or name.partition(".")[0] in native
+    ]
+
+
+def _preloaded(
+    project: Project, world: World, dependencies: Dependencies, record: LoadRecord | None
+) -> bytes:
     """The component as an engine that has loaded the sink."""
     app = APP.format(
         capabilities=world.capabilities,
@@ -259,8 +276,11 @@ def _preloaded(project: Project, world: World, dependencies: Dependencies) -> by
     )
     wit = world.files(project.world and project.folder / "wit", has_script=False)
     archive = dependencies.files(dependencies.packages) | _sdk_files()
+    engine = Engine(app, world.name, wit, archive)
     try:
-        return Engine(app, world.name, wit, archive).build(project.folder)
+        if not record:
+            return engine.build(project.folder)
+        return engine.cached_in_project(project.folder, record.modules, record.inputs())
     except BuildError as error:
         reason = dependencies.explain(str(error))
         raise Refusal(reason or f"the component cannot be built:\n{error}") from None

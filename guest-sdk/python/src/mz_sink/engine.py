@@ -7,11 +7,12 @@ import contextlib
 import hashlib
 import io
 import os
+import re
 import subprocess
 import sys
 import tempfile
 import zipfile
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from importlib import metadata
 from pathlib import Path
@@ -24,6 +25,10 @@ SECTION = b"mz-sink-script"
 """The custom section in which the host looks for the script."""
 MAX_ENGINES = 32
 """The least recently used engines beyond this number are removed from the cache."""
+INSTALLATION_FILES = re.compile(
+    r"^\.\./|__pycache__/|\.dist-info/(INSTALLER|REQUESTED|direct_url\.json)\b"
+)
+"""What an installer adds to a package. The scripts among it have the path of their environment."""
 TOOL = "import sys, componentize_py; sys.exit(componentize_py.script())"
 """The program `componentize-py`. Its file names the folder that it was installed in, and would not
 start after the project was moved."""
@@ -69,42 +74,69 @@ class Engine:
                 raise BuildError(reason.partition("\n\nCaused by:")[0].strip())
             return out.read_bytes()
 
-    def cached(self, modules: Iterable[Path]) -> bytes:
+    def cached(self, modules: Mapping[str, Path]) -> bytes:
         """Builds the engine, unless an earlier build of any project has needed the same one.
-        `modules` are the files that it imports, which need not be in its archive."""
-        files = {
-            **self.archive,
-            **{str(path): path for path in {*modules} - {*self.archive.values()}},
-        }
-        digests = sorted((name, _digest(path.read_bytes())) for name, path in files.items())
-        inputs = (metadata.version("componentize-py"), self.app, sorted(self.wit.items()), digests)
+        `modules` are those that it imports, which need not be in its archive."""
         base = Path(os.environ.get("XDG_CACHE_HOME") or os.path.expanduser("~/.cache"))
-        file = base / "mz-wasm-sink/engines" / f"{_digest(repr(inputs).encode()).hex()}.engine"
-        # An entry begins with the digest of its engine, so a damaged one is built again.
-        with contextlib.suppress(OSError), file.open("rb") as entry:
-            if entry.read(hashlib.sha256().digest_size) == _digest(engine := entry.read()):
+        file = base / "mz-wasm-sink/engines" / self._entry(modules, {})
+        notice = "for these libraries, once; later builds of all projects reuse it"
+        return _cached(file, MAX_ENGINES, self.build, notice)
+
+    def cached_in_project(
+        self, folder: Path, modules: Mapping[str, Path], files: Mapping[str, Path | bytes]
+    ) -> bytes:
+        """As `cached`, for an engine that loads the project in `folder`, and may read `files`. Every
+        edit needs another one, which must not displace the shared engines."""
+        file = folder / "__pycache__/mz-sink-engine" / self._entry(modules, files)
+        return _cached(file, 1, lambda: self.build(folder), "with the sink's code")
+
+    def _entry(self, modules: Mapping[str, Path], files: Mapping[str, Path | bytes]) -> str:
+        """A file name that depends on what the engine contains, and not on where that is installed."""
+        archived = {*self.archive.values()}
+        others = {name: path for name, path in modules.items() if path not in archived}
+        digests = [
+            [(name, _digest(content)) for name, content in _contents(each)]
+            for each in (self.archive, others, files)
+        ]
+        tool = metadata.version("componentize-py")
+        inputs = (tool, self.app, self.world, sorted(self.wit.items()), digests)
+        return f"{_digest(repr(inputs).encode()).hex()}.engine"
+
+
+def _cached(file: Path, max_entries: int, build: Callable[[], bytes], notice: str) -> bytes:
+    # An entry begins with the digest of its engine, so a damaged one is built again.
+    with contextlib.suppress(OSError), file.open("rb") as entry:
+        if entry.read(hashlib.sha256().digest_size) == _digest(engine := entry.read()):
+            with contextlib.suppress(OSError):
                 file.touch()
-                return engine
-        print(
-            "building the Python engine for these libraries; later builds will reuse it",
-            flush=True,
-        )
-        engine = self.build()
-        try:
-            _store(file, _digest(engine) + engine)
-        except OSError as error:
-            print(
-                f"warning: the engine was not cached, so set XDG_CACHE_HOME: {error}",
-                file=sys.stderr,
-            )
-        return engine
+            return engine
+    print(f"building the Python engine {notice}", flush=True)
+    engine = build()
+    try:
+        _store(file, _digest(engine) + engine, max_entries)
+    except OSError as error:
+        print(f"warning: the engine was not cached: {error}", file=sys.stderr)
+    return engine
+
+
+def _contents(files: Mapping[str, Path | bytes]) -> Iterator[tuple[str, bytes]]:
+    """The files by name, without what differs between two installations of a package."""
+    for name, file in sorted(files.items()):
+        if INSTALLATION_FILES.search(name):
+            continue
+        content = file if isinstance(file, bytes) else file.read_bytes()
+        if name.endswith(".dist-info/RECORD"):
+            lines = content.decode().splitlines()
+            kept = (line for line in lines if not INSTALLATION_FILES.search(line))
+            content = "".join(f"{line}\n" for line in sorted(kept)).encode()
+        yield name, content
 
 
 def _digest(data: bytes) -> bytes:
     return hashlib.sha256(data).digest()
 
 
-def _store(file: Path, entry: bytes) -> None:
+def _store(file: Path, entry: bytes, max_entries: int) -> None:
     file.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
     with tempfile.NamedTemporaryFile(dir=file.parent, delete=False) as partial:
         partial.write(entry)
@@ -112,7 +144,7 @@ def _store(file: Path, entry: bytes) -> None:
     # Another build may remove a file meanwhile.
     with contextlib.suppress(FileNotFoundError):
         entries = sorted(file.parent.iterdir(), key=lambda path: -path.stat().st_mtime)
-        for old in entries[MAX_ENGINES:]:
+        for old in entries[max_entries:]:
             old.unlink()
 
 
@@ -120,8 +152,7 @@ def zipped(files: Mapping[str, Path | bytes]) -> bytes:
     """A ZIP archive that depends only on the names and contents of the files."""
     data = io.BytesIO()
     with zipfile.ZipFile(data, "w") as archive:
-        for name, file in sorted(files.items()):
-            content = file if isinstance(file, bytes) else file.read_bytes()
+        for name, content in _contents(files):
             archive.writestr(zipfile.ZipInfo(name), content, zipfile.ZIP_DEFLATED)
     return data.getvalue()
 

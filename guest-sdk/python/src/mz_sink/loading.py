@@ -11,13 +11,15 @@ import builtins
 import importlib.util
 import io
 import os
+import re
 import site
 import sys
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, chdir, contextmanager
 from functools import wraps
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from types import FrameType
 from typing import Any
 
@@ -28,6 +30,8 @@ SDK = Path(__file__).parent
 STANDARD_LIBRARY = Path(os.__file__).parent
 MAX_COMPUTATION = 1.0
 """The CPU-seconds without an import above which loading is too slow to repeat in each instance."""
+RUN_TIME_FILES = re.compile(r"^\.|\.(toml|wasm|partial)$|\.checkpoint|\.dead-letters\.")
+"""The names of hidden files, configurations, components and the state of a running sink."""
 
 
 class LoadRecord:
@@ -51,9 +55,10 @@ class LoadRecord:
 
     @contextmanager
     def recording(self) -> Iterator[None]:
-        """Also hides the environment, as a component does."""
+        """Also hides the environment and the working directory, as a component does."""
         path, loaded = list(sys.path), set(sys.modules)
         with ExitStack() as patches:
+            empty = patches.enter_context(TemporaryDirectory())
             functions = ("stat", "lstat", "access", "listdir", "scandir")
             observed = {name: self._observed(vars(os)[name], self._inspected) for name in functions}
             opener = {"open": self._observed(io.open, self._read)}
@@ -68,6 +73,7 @@ class LoadRecord:
                 vars(module).update(changes)
             patches.callback(_set_environment, dict(os.environ))
             _set_environment(compat.ENVIRONMENT)
+            patches.enter_context(chdir(empty))
             sys.addaudithook(self._audit)
             sys.meta_path.insert(0, self)
             patches.callback(sys.meta_path.remove, self)
@@ -187,6 +193,21 @@ class LoadRecord:
         """The project's files that were read or imported, by their relative paths."""
         read = (path for path in (*self._read, *self.modules.values()) if self._is_own(path))
         return {path.relative_to(self._folder).as_posix(): path for path in read if path.is_file()}
+
+    def inputs(self) -> dict[str, Path | bytes]:
+        """What can affect an engine that loads the sink, by relative paths. That has the whole project
+        in view, and may take other branches than this process did. Of a file that was only looked
+        at, the name counts."""
+        files: dict[Path, Path | bytes] = dict.fromkeys(self._inspected, b"")
+        for folder, folders, names in os.walk(self._folder):
+            folders[:] = [name for name in folders if self._is_source(Path(folder, name))]
+            paths = (Path(folder, name) for name in names)
+            files |= {path: path for path in paths if self._is_source(path) and path.is_file()}
+        files |= {path: path for path in self._accessed if path.is_file()}
+        return {path.relative_to(self._folder).as_posix(): file for path, file in files.items()}
+
+    def _is_source(self, path: Path) -> bool:
+        return self._is_own(path) and not RUN_TIME_FILES.search(path.name)
 
     def obstacle(self, attached: Mapping[str, Path]) -> str | None:
         """What the sink does that a script with the files `attached` cannot do."""

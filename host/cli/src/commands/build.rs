@@ -1,9 +1,10 @@
 //! `mz-wasm-sink build`.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 use mz_sink_message::Message;
+use mz_sink_project::{Built, Candidate};
 use mz_sink_runtime::{Failure, load};
 
 use crate::commands::inspect;
@@ -34,20 +35,15 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
         "building the sink in {} (the first build can take a few minutes)",
         folder.display()
     ));
-    let built = mz_sink_project::build(&arguments.folder, arguments.out.as_deref())
-        .map_err(|error| Failure::usage_with("build", project_message(&error)))?;
-    let config = built.project.join("mz-wasm-sink.toml");
-    // What only a run needs, such as Materialize's URL or a secret, does not matter here.
-    let env = |name: &str| {
-        let unused = (name == "MATERIALIZE_URL").then(|| "postgres://build@localhost/build".into());
-        std::env::var(name).ok().or(unused)
-    };
-    let config = Config::load(&config, env).ok();
+    let candidate = mz_sink_project::build_candidate(&arguments.folder, arguments.out.as_deref())
+        .map_err(|error| failure(&error))?;
+    let config = lenient_config(&arguments.folder.join(load::CONFIG_FILE));
     let phase = Phase::compiling();
-    let component = load::component_only(&built.component, config.as_ref())?;
+    let component = load::component_only(candidate.file(), config.as_ref())?;
     drop(phase);
     let inspection = inspect::ask(&component)?;
     inspect::check_schema(&inspection)?;
+    let built = install(candidate)?;
     output::print(&format!(
         "{}: {} {}, {} KiB\n\npermissions\n{}",
         one_line(&built.component.display().to_string()),
@@ -56,6 +52,64 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
         inspection.size.div_ceil(1024),
         inspect::permissions_text(&inspection, config.as_ref()),
     ))
+}
+
+/// Builds the project whose output is `component`, if there is one. Only warns if this machine lacks
+/// the tools but has the component.
+///
+/// # Errors
+/// Returns an error if the source does not build, or the result does not load.
+pub(super) fn refresh(component: &Path, config: &Path) -> Result<(), Failure> {
+    use mz_sink_project::Error::{MissingTool, NotInstalled, OldTool};
+
+    let Some(project) = mz_sink_project::project_of(component) else {
+        return Ok(());
+    };
+    output::tell(&format!("building {}", component.display()));
+    match mz_sink_project::build_candidate(&project, None) {
+        Ok(candidate) => load_and_install(candidate, lenient_config(config).as_ref()).map(drop),
+        Err(error @ (MissingTool { .. } | OldTool { .. } | NotInstalled { .. }))
+            if component.exists() =>
+        {
+            let file = component.display();
+            output::tell(&format!(
+                "warning: using {file} as it is, which may be stale, because {error}"
+            ));
+            Ok(())
+        }
+        Err(error) => Err(failure(&error)),
+    }
+}
+
+/// Replaces the project's component, provided that the new one loads and describes itself.
+pub(super) fn load_and_install(
+    candidate: Candidate,
+    config: Option<&Config>,
+) -> Result<Built, Failure> {
+    if !candidate.is_installed() {
+        let _phase = Phase::compiling();
+        let component = load::component_quickly(candidate.file(), config)?;
+        inspect::check_schema(&inspect::ask(&component)?)?;
+    }
+    install(candidate)
+}
+
+/// Replaces the project's component with one that has loaded.
+pub(super) fn install(candidate: Candidate) -> Result<Built, Failure> {
+    candidate.install().map_err(|error| failure(&error))
+}
+
+/// Reads a configuration for its limits and its cache. Materialize's URL may be missing.
+fn lenient_config(file: &Path) -> Option<Config> {
+    let env = |name: &str| {
+        let unused = (name == "MATERIALIZE_URL").then(|| "postgres://build@localhost/build".into());
+        std::env::var(name).ok().or(unused)
+    };
+    Config::load(file, env).ok()
+}
+
+pub(super) fn failure(error: &mz_sink_project::Error) -> Failure {
+    Failure::usage_with("build", project_message(error))
 }
 
 /// The project crate does not depend on the core, so its errors have their advice in their text.

@@ -12,6 +12,7 @@ use mz_sink_protocol::session::SessionError;
 use mz_sink_runtime::Failure;
 use tokio::sync::mpsc;
 
+use crate::commands::build;
 use crate::commands::confirm::confirm;
 use crate::commands::emulated;
 use crate::commands::phase::Phase;
@@ -55,8 +56,12 @@ pub struct Arguments {
 /// When the component or the configuration cannot be used.
 pub fn run(arguments: &Arguments) -> Result<(), Failure> {
     telemetry::start(LogFormat::Text);
-    let (component, file) = locate(&arguments.sink, arguments.config.as_deref())?;
+    let (mut component, file, candidate) = locate(&arguments.sink, arguments.config.as_deref())?;
     let emulation = Emulation::read(&file, arguments.target)?;
+    if let Some(candidate) = candidate {
+        let built = build::load_and_install(candidate, Some(&emulation.config()?))?;
+        component = ComponentPlace::File(built.component);
+    }
     block_on(interact(component, &emulation, arguments.yes))
 }
 

@@ -26,7 +26,10 @@ impl Phase {
     }
 
     pub(super) fn compiling() -> Self {
-        Self::start("compiling the component", std::io::stderr().is_terminal())
+        Self::start(
+            "compiling the component, which later runs reuse",
+            std::io::stderr().is_terminal(),
+        )
     }
 
     fn start(label: &'static str, has_spinner: bool) -> Self {

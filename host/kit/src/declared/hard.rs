@@ -45,21 +45,31 @@ impl Theme {
     }
 
     fn values(self, table: &DeclaredTable, column: &Column) -> Values {
-        let long = |length: usize, suffix: &str| Some("x".repeat(length) + suffix);
-        let texts = match (self, table.unsampled_type(column)) {
-            (Self::Nulls | Self::NullKeys, _) if column.nullable => return vec![None],
-            (Self::Large, Some(Type::Text)) => return vec![long(50_000, ""), long(1_000_000, "")],
-            (Self::LongKeys, Some(Type::Text)) => {
-                return vec![long(80, "a"), long(80, "b"), long(600, "a"), long(600, "b")];
+        match (self, table.unsampled_type(column)) {
+            (Self::Nulls | Self::NullKeys, _) if column.nullable => vec![None],
+            (_, Some(ty)) => self.of_type(&ty).into_iter().map(Some).collect(),
+            (_, None) => Vec::new(),
+        }
+    }
+
+    /// The hard values of the type itself, and then those of its elements or fields.
+    fn of_type(self, ty: &Type) -> Vec<String> {
+        let owned = |texts: &[&str]| texts.iter().map(|text| (*text).to_owned()).collect();
+        let long = |length: usize, suffix: &str| "x".repeat(length) + suffix;
+        let mut own = match (self, ty) {
+            (Self::Large, Type::Text) => vec![long(50_000, ""), long(1_000_000, "")],
+            (Self::LongKeys, Type::Text) => {
+                vec![long(80, "a"), long(80, "b"), long(600, "a"), long(600, "b")]
             }
-            (Self::Nested, Some(ty)) => return values::nested(&ty).into_iter().map(Some).collect(),
-            (Self::Texts, Some(Type::Text)) => values::TEXTS,
-            (Self::Numbers, Some(ty)) => values::precise(&ty),
-            (Self::Extremes, Some(ty)) => values::extreme(&ty),
-            (Self::SimilarKeys, Some(ty)) => values::similar_keys(&ty),
-            _ => &[],
+            (Self::Nested, _) => owned(values::nested(ty)),
+            (Self::Texts, Type::Text) => owned(values::TEXTS),
+            (Self::Numbers, _) => owned(values::precise(ty)),
+            (Self::Extremes, _) => owned(values::extreme(ty)),
+            (Self::SimilarKeys, _) => owned(values::similar_keys(ty)),
+            _ => Vec::new(),
         };
-        texts.iter().map(|text| Some((*text).to_owned())).collect()
+        own.extend(values::containing(ty, &|inner| self.of_type(inner)));
+        own
     }
 
     /// For each row, the positions and the values that replace ordinary ones.

@@ -22,7 +22,7 @@ fn skipped(table: DeclaredTable) -> Vec<String> {
 #[test]
 fn every_generated_value_is_valid_for_its_type() {
     let types = "bool,int2,int,int8,uint2,uint4,uint8,real,float8,numeric,text,bytea,uuid,jsonb,date,time,\
-        timestamp,timestamptz,interval,mz_timestamp,tsrange,text[],int list list,map[text=>numeric]";
+        timestamp,timestamptz,interval,mz_timestamp,tsrange,text[],int list list,map[text=>numeric],jsonb[]";
     let scenarios = Scenario::all();
     for ty in types.split(',') {
         let table = table(&format!(r#"{{"id": "{ty}", "value": "{ty}"}}"#));
@@ -39,6 +39,35 @@ fn every_generated_value_is_valid_for_its_type() {
                 }
             }
         }
+    }
+}
+
+#[test]
+fn values_are_as_hard_inside_a_container_as_outside() {
+    let scenarios = Scenario::all();
+    for (ty, name, expected) in [
+        ("jsonb", "numbers", r#"{"n":9007199254740997}"#),
+        ("jsonb", "texts", r#"{"a":["it's \"so\""]}"#),
+        ("jsonb[]", "numbers", "{9007199254740999}"),
+        ("bigint list list", "numbers", "{{9007199254740993}}"),
+        ("float8[]", "all-types", "{NaN}"),
+        ("map[text=>text]", "texts", r#"{a=>"Grüße, 東京 🍵"}"#),
+        ("int list list", "nested-types", "{{NULL}}"),
+        (
+            "record(n: bigint,t: text)",
+            "numbers",
+            "(9007199254740993,x00x)",
+        ),
+    ] {
+        let table = table(&format!(r#"{{"id": "int not null", "value": "{ty}"}}"#));
+        let original = scenarios.iter().find(|scenario| scenario.name == name);
+        let scenario = adapt_builtin(&[table], original.expect(name)).expect(ty);
+        let mut values = scenario.all_changes().map(|change| change.row.get(1));
+        let expected = Some(expected.to_owned());
+        assert!(
+            values.any(|value| value == Some(&expected)),
+            "{ty}: {scenario}"
+        );
     }
 }
 

@@ -4,6 +4,7 @@
 //! such a word. A hard text has none, because several columns share it, and a sink may omit some.
 
 use mz_sink_protocol::typed::Type;
+use serde_json::json;
 
 pub(super) const TEXTS: &[&str] = &[
     "",
@@ -112,6 +113,13 @@ pub(super) fn precise(ty: &Type) -> &'static [&'static str] {
         Type::Float32 => &["0.1", "-0.3", "0"],
         Type::Float64 => &["0.1", "1e+100", "5e-324", "0"],
         Type::Int16 | Type::Int32 => &["0", "-1"],
+        // The first number survives any rounding, and so shows that events have the column.
+        Type::Json => &[
+            r#"{"n":45678912}"#,
+            r#"{"n":9007199254740997}"#,
+            r#"{"a":[{"n":-12345678909876543210.54321}]}"#,
+            "9007199254740999",
+        ],
         _ => &[],
     }
 }
@@ -137,7 +145,13 @@ pub(super) fn extreme(ty: &Type) -> &'static [&'static str] {
             "0000000a-0000-0000-0000-00000000000a",
             "ffffffff-ffff-ffff-ffff-ffffffffffff",
         ],
-        Type::Json => &["null", "\"a\"", "[1,null]"],
+        Type::Json => &[
+            "null",
+            "\"a\"",
+            "[1,null]",
+            "[-99999999999999999999999999999.9999999999]",
+            "[99999999999999999999999999999.9999999999]",
+        ],
         Type::Date => &["1970-01-01", "9999-12-31", "2024-02-29"],
         Type::Time => &["00:00:00", "23:59:59.999999"],
         Type::Timestamp => &[
@@ -156,29 +170,60 @@ pub(super) fn extreme(ty: &Type) -> &'static [&'static str] {
     }
 }
 
-/// Empty collections, NULL elements, and elements that need quotes or all their digits.
-pub(super) fn nested(ty: &Type) -> Vec<String> {
+/// Empty collections, NULL elements, and member names that need quotes or are special in JavaScript.
+pub(super) fn nested(ty: &Type) -> &'static [&'static str] {
     match ty {
+        Type::Array(element) | Type::List(element) if **element == Type::Text => {
+            &["{}", "{NULL}", r#"{"NULL",NULL,"a, {b}"}"#]
+        }
+        Type::Array(_) | Type::List(_) => &["{}", "{NULL}"],
+        // Two values have `__proto__`, so that it is no word of one row.
+        Type::Map(_) => &[
+            "{}",
+            "{__proto__=>NULL}",
+            r#"{__proto__=>NULL,"a, \"b\""=>NULL}"#,
+        ],
+        Type::Json => &[
+            "{}",
+            r#"{"a":[{},{"i":1,"row":2}]}"#,
+            r#"{"__proto__":null}"#,
+            r#"{"__proto__":null,"a, \"b\"":null}"#,
+        ],
+        _ => &[],
+    }
+}
+
+/// Values of `ty` that each contain one of the values that `hard` returns for an element or a field.
+pub(super) fn containing(ty: &Type, hard: &dyn Fn(&Type) -> Vec<String>) -> Vec<String> {
+    match ty {
+        // The dimensions of an array cannot be empty or NULL.
+        Type::Array(element) if matches!(**element, Type::Array(_)) => containing(element, hard),
         Type::Array(element) | Type::List(element) | Type::Map(element) => {
-            let null = if matches!(ty, Type::Map(_)) {
-                "{a=>NULL}"
-            } else {
-                "{NULL}"
-            };
-            let hard = match **element {
-                Type::Text => &["NULL", "", "a, \"b\""],
-                _ => precise(element),
-            };
-            let hard = hard.iter().map(|value| collection(ty, element, value));
-            ["{}", null]
-                .map(String::from)
-                .into_iter()
-                .chain(hard)
+            let values = hard(element).into_iter();
+            values
+                .map(|value| collection(ty, element, &value))
                 .collect()
         }
-        Type::Json => ["{}", r#"{"a":[{},{"i":1,"row":2}]}"#]
-            .map(String::from)
-            .into(),
+        Type::Record(fields) => {
+            let ordinary = fields.iter().map(|(_, ty)| quoted(&of_type(ty, "", 0)));
+            let ordinary: Vec<_> = ordinary.collect();
+            let mut records = Vec::new();
+            for (at, (_, field)) in fields.iter().enumerate() {
+                for value in hard(field) {
+                    let mut values = ordinary.clone();
+                    values[at] = quoted(&value);
+                    records.push(format!("({})", values.join(",")));
+                }
+            }
+            records
+        }
+        // The numbers of `jsonb` are among its own hard values.
+        Type::Json => {
+            let texts = hard(&Type::Text).into_iter();
+            texts
+                .map(|text| json!({ "a": [text] }).to_string())
+                .collect()
+        }
         _ => Vec::new(),
     }
 }
@@ -193,6 +238,7 @@ pub(super) fn similar_keys(ty: &Type) -> &'static [&'static str] {
             &["9007199254740993", "9007199254740992", "0"]
         }
         Type::Int16 | Type::Int32 => &["0", "-1"],
+        Type::Json => &["[9007199254740993]", "[9007199254740992]"],
         Type::Timestamp => &["2026-01-31 12:00:00.000001", "2026-01-31 12:00:00.000002"],
         Type::TimestampTz => &[
             "2026-01-31 12:00:00.000001+00",

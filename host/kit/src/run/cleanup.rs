@@ -3,10 +3,8 @@
 use mz_sink_driver::{Retire as _, Sink as _};
 use mz_sink_protocol::steer::Operator;
 use mz_sink_protocol::types::Guarantee;
-use tokio::time::timeout;
 
 use super::Run;
-use super::worker::PATIENCE;
 use crate::finding::Leftover;
 use crate::target::Target;
 
@@ -78,7 +76,10 @@ impl<T: Target> Run<'_, T> {
                 sink.open(&views).await?;
                 sink.retire("", false).await
             };
-            return matches!(timeout(PATIENCE, retired).await, Ok(Ok(true)));
+            return matches!(
+                self.record.activity.unless_stalled(retired).await,
+                Some(Ok(true))
+            );
         }
         let mut feed = self.world.feed();
         let operator = Operator {
@@ -86,6 +87,9 @@ impl<T: Target> Run<'_, T> {
             beyond: 1 << 32,
         };
         let retired = mz_sink_driver::retire(&mut feed, &mut sink, &self.config, operator, false);
-        matches!(timeout(PATIENCE, retired).await, Ok(Ok(true)))
+        matches!(
+            self.record.activity.unless_stalled(retired).await,
+            Some(Ok(true))
+        )
     }
 }

@@ -9,9 +9,7 @@ use mz_sink_protocol::checkpoint::Checkpoint;
 use mz_sink_protocol::chunk::Chunk;
 use mz_sink_protocol::session::SessionError;
 use mz_sink_protocol::types::Guarantee;
-use tokio::time::timeout;
 
-use super::worker::PATIENCE;
 use super::{Problem, Run, Target};
 use crate::rules::{COMPARE, COMPARE_ALL, READ_AGAIN, Rule};
 use crate::watched::{shown, told};
@@ -99,8 +97,12 @@ impl<T: Target> Run<'_, T> {
             };
             let rows = Box::new(NoRows(BatchInfo::nothing(&next)));
             let next = next.encode().unwrap_or_default();
-            let written = timeout(PATIENCE, sink.write(rows, text, next)).await;
-            let what = match written.map_err(|_| Problem::Stuck)? {
+            let written = self
+                .record
+                .activity
+                .unless_stalled(sink.write(rows, text, next))
+                .await;
+            let what = match written.ok_or(Problem::Stuck)? {
                 Err(SinkError::Conflict(read)) if read == stored => continue,
                 Err(SinkError::Conflict(read)) => format!(
                     "a write with {about} returned a conflict with {}, but the target stores {}",

@@ -10,9 +10,7 @@ use mz_sink_protocol::declared::UNEXPECTED_NULL;
 use mz_sink_protocol::session::SessionError;
 use mz_sink_protocol::types::{Guarantee, View};
 use mz_sink_sandbox::Hazard;
-use tokio::time::timeout;
 
-use super::worker::PATIENCE;
 use super::{Problem, Run, Target, When};
 use crate::events;
 use crate::materialize::Move;
@@ -172,8 +170,8 @@ impl<T: Target> Run<'_, T> {
             &limits,
             &progress,
         );
-        let verified = timeout(PATIENCE, verified).await;
-        verified.map_err(|_| Problem::breaks(&READ_BACK, "reading the target does not terminate"))
+        let verified = self.record.activity.unless_stalled(verified).await;
+        verified.ok_or_else(|| Problem::breaks(&READ_BACK, "reading the target does not terminate"))
     }
 
     /// Whether the sink has rejected rows that it should not.
@@ -285,8 +283,8 @@ impl<T: Target> Run<'_, T> {
     pub(super) async fn stored(&self) -> Result<Option<String>, Problem> {
         let views = self.views().await?;
         let mut sink = self.instance(None)?;
-        let stored = timeout(PATIENCE, sink.open(&views)).await;
-        let stored = stored.map_err(|_| Problem::Stuck)?;
+        let stored = self.record.activity.unless_stalled(sink.open(&views)).await;
+        let stored = stored.ok_or(Problem::Stuck)?;
         let stored =
             stored.map_err(|error| Problem::Ended(SessionError::of_sink("open", error)))?;
         sink.close().await;

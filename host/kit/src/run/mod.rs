@@ -7,6 +7,8 @@ mod judge;
 mod play;
 mod seed;
 mod stale;
+#[cfg(test)]
+mod tests;
 mod worker;
 
 use std::sync::Arc;
@@ -23,8 +25,8 @@ use mz_sink_protocol::retry::RetryPolicy;
 use mz_sink_protocol::session::{OnHistoryLoss, Outcome, SessionConfig, ViewConfig};
 use mz_sink_protocol::statements::identifier;
 use mz_sink_protocol::types::Guarantee;
-use tokio::time::{Instant, timeout};
 
+use crate::activity::{LONGEST_CALL, PATIENCE};
 use crate::events::Sent;
 use crate::keep::{HostCheckpoint, HostLetters};
 use crate::materialize::World;
@@ -36,10 +38,7 @@ use crate::target::Target;
 use crate::watched::Watched;
 pub(crate) use play::{Played, play};
 use stale::Stale;
-use worker::{PATIENCE, Strikes, Worker};
-
-/// How long a batch may take while the sink keeps making calls, such as one per row to a remote target.
-const SLOWEST_BATCH: Duration = Duration::from_secs(300);
+use worker::{Strikes, Worker};
 
 /// An instance of the sink with its checkpoint.
 type Instance<T> = Checkpointed<Watched<<T as Target>::Sink>, HostCheckpoint>;
@@ -125,7 +124,8 @@ impl<'a, T: Target> Run<'a, T> {
                 max_backoff: Duration::from_millis(20),
                 reset_after: Duration::from_secs(1),
             },
-            stop_within: Duration::from_secs(5),
+            // A slow write that is abandoned would look like a late request.
+            stop_within: LONGEST_CALL,
             guarantee: facts.guarantee,
             ..SessionConfig::new(
                 sink_id.clone(),
@@ -342,9 +342,7 @@ impl<'a, T: Target> Run<'a, T> {
 
     /// Runs workers until everything is committed.
     async fn caught_up(&mut self) -> Result<(), Problem> {
-        let deadline = Instant::now() + SLOWEST_BATCH;
         loop {
-            let calls = self.record.log().calls;
             if self.worker.is_none() {
                 self.start()?;
             }
@@ -367,11 +365,7 @@ impl<'a, T: Target> Run<'a, T> {
                     }
                 }
                 Ok(_) = is_committed => return Ok(()),
-                () = tokio::time::sleep(PATIENCE) => {
-                    if self.record.log().calls == calls || Instant::now() > deadline {
-                        return Err(Problem::Stuck);
-                    }
-                }
+                () = self.record.activity.stalled() => return Err(Problem::Stuck),
             }
         }
     }
@@ -431,7 +425,7 @@ impl<'a, T: Target> Run<'a, T> {
                         return Err(Problem::Ended(error));
                     }
                 }
-                () = tokio::time::sleep(PATIENCE) => return Err(Problem::Stuck),
+                () = self.record.activity.stalled() => return Err(Problem::Stuck),
             }
         }
         Ok(())
@@ -448,8 +442,8 @@ impl<'a, T: Target> Run<'a, T> {
         let (mut feed, mut sink) = (self.world.feed(), self.instance(None)?);
         let replayed =
             mz_sink_driver::replay(&mut feed, &mut sink, &self.config, 7, entries, false);
-        let replayed = timeout(PATIENCE, replayed).await;
-        let replayed = replayed.map_err(|_| Problem::Stuck)?;
+        let replayed = self.record.activity.unless_stalled(replayed).await;
+        let replayed = replayed.ok_or(Problem::Stuck)?;
         replayed.map_err(|error| match error {
             mz_sink_driver::ReplayFailure::Session(error) => Problem::Ended(error),
             other => Problem::Checkpoint(other.to_string()),
@@ -462,9 +456,8 @@ impl<'a, T: Target> Run<'a, T> {
     async fn land_late(&mut self) -> Result<(), Problem> {
         self.record.released.send_replace(true);
         let mut late = self.record.late.subscribe();
-        let landed = timeout(PATIENCE, late.wait_for(|late| *late == 0)).await;
-        landed
-            .map_err(|_| Problem::Stuck)?
-            .map_or(Ok(()), |_| Ok(()))
+        let landed = async { late.wait_for(|late| *late == 0).await.is_ok() };
+        let landed = self.record.activity.unless_stalled(landed).await;
+        landed.map(drop).ok_or(Problem::Stuck)
     }
 }

@@ -3,7 +3,7 @@
 use mz_sink_protocol::session::Outcome;
 use tokio::sync::oneshot;
 
-use super::worker::{News, PATIENCE, Worker};
+use super::worker::{News, Worker};
 use super::{Problem, Run, Strike, Target};
 use crate::rules::COMPARE;
 
@@ -73,7 +73,7 @@ impl<T: Target> Run<'_, T> {
                 },
                 outcome = worker.ended() => return Ok(Some(outcome)),
                 Ok(_) = has_news, if !worker.is_asked_to_stop => worker.ask_to_stop(),
-                () = tokio::time::sleep(PATIENCE) => return Err(Problem::Stuck),
+                () = self.record.activity.stalled() => return Err(Problem::Stuck),
             }
         }
     }

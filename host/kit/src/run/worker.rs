@@ -1,7 +1,6 @@
 //! A worker of a run: the real driver and core, with short waits.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use mz_sink_driver::ledger::{LedgerOptions, MemoryLedger};
 use mz_sink_driver::{Options, Services, Sink, run_spec};
@@ -133,6 +132,3 @@ impl News {
 
 /// Receives each strike with the number of its worker.
 pub(super) type Strikes = mpsc::UnboundedReceiver<(usize, crate::record::Strike)>;
-
-/// The longest time without any progress.
-pub(super) const PATIENCE: Duration = Duration::from_secs(30);

@@ -265,14 +265,31 @@ impl Parser<'_> {
         Ok(Statement::Insert {
             table,
             columns,
-            rows: self.rows()?,
+            rows: self.rows(Self::written_value)?,
         })
     }
 
     fn assignment(&mut self) -> Parsed<(String, Literal)> {
         let column = self.identifier()?;
         self.need_symbol("=")?;
-        Ok((column, self.literal()?))
+        Ok((column, self.written_value()?))
+    }
+
+    /// A literal or the current time, which a view cannot use.
+    fn written_value(&mut self) -> Parsed<Literal> {
+        if self.word("now") {
+            self.need_symbol("(")?;
+            self.need_symbol(")")?;
+        } else if !self.word("current_timestamp") {
+            return self.literal();
+        } else if self.symbol("(") {
+            self.need_symbol(")")?;
+        }
+        if self.symbol("::") {
+            self.identifier()?;
+        }
+        let now = self.now.get_or_insert_with(jiff::Timestamp::now);
+        Ok(Literal::Text(now.strftime("%F %T%.3f+00").to_string()))
     }
 
     pub(super) fn delete(&mut self) -> Parsed<Statement> {

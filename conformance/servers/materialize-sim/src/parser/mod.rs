@@ -20,7 +20,11 @@ type Parsed<T> = Result<T, SqlError>;
 /// # Errors
 /// 42601 for invalid SQL, 0A000 for SQL that the simulator does not support.
 pub(crate) fn parse(tokens: &[Token]) -> Parsed<Statement> {
-    let mut parser = Parser { tokens, at: 0 };
+    let mut parser = Parser {
+        tokens,
+        at: 0,
+        now: None,
+    };
     let statement = parser.statement()?;
     match parser.peek() {
         None => Ok(statement),
@@ -69,6 +73,8 @@ pub(crate) fn bytes(text: &str) -> Option<u64> {
 struct Parser<'a> {
     tokens: &'a [Token],
     at: usize,
+    /// The value of `now()`, which is the same throughout a statement.
+    now: Option<jiff::Timestamp>,
 }
 
 impl Parser<'_> {
@@ -214,11 +220,11 @@ impl Parser<'_> {
         Ok(literal)
     }
 
-    fn rows(&mut self) -> Parsed<Vec<Vec<Literal>>> {
+    fn rows(&mut self, value: fn(&mut Self) -> Parsed<Literal>) -> Parsed<Vec<Vec<Literal>>> {
         let mut rows = Vec::new();
         loop {
             self.need_symbol("(")?;
-            rows.push(self.list(Self::literal)?);
+            rows.push(self.list(value)?);
             if !self.symbol(",") {
                 return Ok(rows);
             }

@@ -51,7 +51,7 @@ impl Parser<'_> {
         } else {
             // A list of column names is simulated for VALUES only.
             self.need("values")?;
-            ViewQuery::Values(self.rows()?, names)
+            ViewQuery::Values(self.rows(Self::literal)?, names)
         };
         Ok(Statement::CreateView {
             kind,
@@ -128,7 +128,7 @@ impl Parser<'_> {
     /// Parses the query of a view.
     pub(super) fn query(&mut self) -> Parsed<ViewQuery> {
         if self.word("values") {
-            Ok(ViewQuery::Values(self.rows()?, Vec::new()))
+            Ok(ViewQuery::Values(self.rows(Self::literal)?, Vec::new()))
         } else {
             self.view_query()
         }

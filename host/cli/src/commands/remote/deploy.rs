@@ -14,9 +14,9 @@ use super::client::refusal;
 use super::{ProcessArguments, ServedSink};
 use crate::commands::component;
 use crate::commands::runtime::block_on;
-#[cfg(not(server_only))]
-use crate::commands::stale;
 use crate::commands::target::Intent;
+#[cfg(not(server_only))]
+use crate::commands::{build, stale};
 use crate::config::Document;
 use crate::config::tenants::LONGEST;
 use crate::output::{self, one_line};
@@ -170,12 +170,12 @@ impl Upload {
             && Builtin::resolve_in(directory, Path::new(file)).is_none()
         {
             let file = directory.join(file);
+            #[cfg(not(server_only))]
+            build::refresh(&file, &self.path)?;
             if !file.exists() {
                 let text = format!("there is no {}", file.display());
                 return Err(Failure::usage("component", text).advise("run `mz-wasm-sink build`"));
             }
-            #[cfg(not(server_only))]
-            stale::rebuild(&file)?;
             self.component = Some(ComponentPlace::File(file));
         }
         let (config, omitted) = document.for_tenant();

@@ -8,11 +8,11 @@ use std::sync::Arc;
 use mz_sink_devtools::{Emulation, SinkUnderTest, scenarios, watch};
 use mz_sink_kit::{Options, Progress, Scenario, Selection, Test, Unusable};
 use mz_sink_message::Message;
-use mz_sink_project::quoted;
+use mz_sink_project::{Candidate, quoted};
 use mz_sink_runtime::scaffold::Overrides;
 use mz_sink_runtime::{Failure, load, random_seed};
 
-use crate::commands::build::project_message;
+use crate::commands::build;
 use crate::commands::emulated;
 use crate::commands::phase::Phase;
 use crate::commands::runtime::block_on;
@@ -117,12 +117,13 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
 /// Tests once.
 #[allow(clippy::disallowed_methods, reason = "released `Unusable`")]
 fn once(arguments: &Arguments) -> Result<(), Failure> {
-    let (component, config) = locate(&arguments.sink, arguments.config.as_deref())?;
+    let (component, config, candidate) = locate(&arguments.sink, arguments.config.as_deref())?;
     let phase = Phase::compiling();
     let overrides = Overrides::parse(None, &arguments.set, &[], &[])?;
     let emulation = Emulation::read_with(&config, arguments.target, &overrides)?;
     let bench = block_on(SinkUnderTest::of(&component, emulation))?;
     drop(phase);
+    candidate.map(build::install).transpose()?;
     let scenarios = scenarios(arguments, bench.scenarios())?;
     let name = bench.name();
     let jobs = std::thread::available_parallelism().map_or(2, |it| 2 * it.get());
@@ -161,30 +162,38 @@ fn once(arguments: &Arguments) -> Result<(), Failure> {
     shown.end(&arguments.command(), &tests)
 }
 
-/// The component and its configuration file. A project is built first; in any other folder, the
-/// configuration names the component.
+/// The component and its configuration file. A project is built first, and the component is then the
+/// file of the candidate. In any other folder, the configuration names the component.
 pub(super) fn locate(
     sink: &Path,
     config: Option<&Path>,
-) -> Result<(ComponentPlace, PathBuf), Failure> {
+) -> Result<(ComponentPlace, PathBuf, Option<Candidate>), Failure> {
+    let config_of = |component: &ComponentPlace| {
+        config.map_or_else(|| load::config_of(component), Path::to_owned)
+    };
+    if !sink.is_dir() {
+        let component = ComponentPlace::File(sink.to_owned());
+        let file = config_of(&component);
+        return Ok((component, file, None));
+    }
     let _phase = Phase::building();
-    let component = match sink.is_dir().then(|| mz_sink_project::build(sink, None)) {
-        None => sink.to_owned(),
-        Some(Ok(built)) => built.component,
-        Some(Err(error)) => {
+    match mz_sink_project::build_candidate(sink, None) {
+        Ok(candidate) => {
+            let destination = ComponentPlace::File(candidate.destination().to_owned());
+            let component = ComponentPlace::File(candidate.file().to_owned());
+            Ok((component, config_of(&destination), Some(candidate)))
+        }
+        Err(error) => {
             let file = config.map_or_else(|| sink.join(load::CONFIG_FILE), Path::to_owned);
             if matches!(error, mz_sink_project::Error::NoProject { .. })
                 && file.exists()
                 && let Some(named) = Emulation::named_component(&file)?
             {
-                return Ok((named, file));
+                return Ok((named, file, None));
             }
-            return Err(Failure::usage_with("build", project_message(&error)));
+            Err(build::failure(&error))
         }
-    };
-    let component = ComponentPlace::File(component);
-    let file = config.map_or_else(|| load::config_of(&component), Path::to_owned);
-    Ok((component, file))
+    }
 }
 
 /// The scenarios of this program, and those of the author.
