@@ -1,4 +1,4 @@
-"""Measures what an edit to a sink costs: the first result of `test`, a new instance, and `serve`.
+"""Measures what a new project and an edit cost until the first result of `test`, a new instance, and `serve`.
 
 The peer is another build of the program, with the SDK that it embeds, in the same run.
 """
@@ -54,9 +54,14 @@ LIMITS = (
 """The default limits of `test` are too short for a busy machine."""
 
 
-def run(folder: Path, *command: str) -> str:
+def run(folder: Path, *command: str, **variables: str) -> str:
     done = subprocess.run(
-        command, cwd=folder, capture_output=True, text=True, check=False
+        command,
+        cwd=folder,
+        env=os.environ | variables,
+        capture_output=True,
+        text=True,
+        check=False,
     )
     if done.returncode != 0:
         raise SystemExit(f"{' '.join(command)} failed:\n{done.stdout}{done.stderr}")
@@ -69,7 +74,7 @@ def cpu_seconds() -> float:
 
 
 class Project:
-    """A starter that has been built and tested once."""
+    """A starter that has been built and tested once, with an empty cache."""
 
     def __init__(
         self, program: str, language: str, parent: Path, *, has_client: bool
@@ -92,7 +97,7 @@ class Project:
                 settings = json.loads(path.read_text())
                 settings["compilerOptions"]["skipLibCheck"] = True
                 path.write_text(json.dumps(settings))
-        self.cost("test", *FIRST_RESULT)
+        self.first_cost = self.cost("test", *FIRST_RESULT)
 
     def append(self, file: str, text: str) -> None:
         with (self.folder / file).open("a") as source:
@@ -101,7 +106,8 @@ class Project:
     def cost(self, *arguments: str) -> float:
         """The CPU-seconds of a command."""
         before = cpu_seconds()
-        run(self.folder, self.program, *arguments)
+        cache = str(self.folder.with_name("cache"))
+        run(self.folder, self.program, *arguments, XDG_CACHE_HOME=cache)
         return cpu_seconds() - before
 
     def edit(self, *arguments: str) -> float:
@@ -190,17 +196,30 @@ def has_rows(store: str) -> bool:
     return False
 
 
-def measure(programs: list[str], language: str, *, has_client: bool) -> Iterator[str]:
+def compared(costs: list[float]) -> str:
+    return f"{costs[0]:.1f} CPU-s" + "".join(
+        f", against {peer:.1f} (ratio {costs[0] / peer:.2f})" for peer in costs[1:]
+    )
+
+
+def measure(
+    programs: list[str], language: str, *, has_client: bool, is_quick: bool
+) -> Iterator[str]:
     with tempfile.TemporaryDirectory() as name:
         projects = []
         for number, program in enumerate(programs):
             (parent := Path(name, str(number))).mkdir()
             projects.append(Project(program, language, parent, has_client=has_client))
-        edits = [project.edit("test", *FIRST_RESULT) for project in projects]
+        yield f"new project to first result: {compared([each.first_cost for each in projects])}"
+        rounds = [
+            [project.edit("test", *FIRST_RESULT) for project in projects]
+            for _ in range(5)
+        ]
+        edits = [statistics.median(costs) for costs in zip(*rounds, strict=True)]
+        yield f"edit to first result: {compared(edits)}"
+        if is_quick:
+            return
         instances = [project.instance() for project in projects]
-        yield f"edit to first result: {edits[0]:.1f} CPU-s" + "".join(
-            f", against {peer:.1f} (ratio {edits[0] / peer:.2f})" for peer in edits[1:]
-        )
         yield f"a process with one new instance: {instances[0]:.2f} CPU-s" + "".join(
             f", against {peer:.2f} ({instances[0] - peer:+.2f})"
             for peer in instances[1:]
@@ -224,6 +243,9 @@ def main() -> None:
         "--against", type=os.path.abspath, help="another build of the program"
     )
     parser.add_argument("--lang", action="append", choices=SOURCES, help="default: all")
+    parser.add_argument(
+        "--quick", action="store_true", help="only the starter's first result and edits"
+    )
     arguments = parser.parse_args()
     # `inspect` reads the whole configuration, but does not connect.
     os.environ["MATERIALIZE_URL"] = "postgres://unused@localhost/unused"
@@ -231,8 +253,12 @@ def main() -> None:
         program for program in (arguments.program, arguments.against) if program
     ]
     for language in arguments.lang or SOURCES:
-        for has_client in (False, True)[: 1 + (language in CLIENTS)]:
-            for line in measure(programs, language, has_client=has_client):
+        for has_client in (False, True)[
+            : 1 + (language in CLIENTS and not arguments.quick)
+        ]:
+            for line in measure(
+                programs, language, has_client=has_client, is_quick=arguments.quick
+            ):
                 print(
                     f"{language}{' with the AWS client' * has_client}, {line}",
                     flush=True,

@@ -110,3 +110,35 @@ impl Drop for RunningCall {
         });
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::sleep;
+
+    use super::*;
+
+    /// Whether a run stalls during 100 calls, each followed by a pause.
+    async fn stalls(call: Duration, pause: Duration, step: fn(u32) -> u32) -> bool {
+        let activity = Activity::new();
+        let calls = async {
+            for number in 0..100 {
+                let running = activity.begin_call();
+                sleep(call).await;
+                activity.record_step(step(number));
+                drop(running);
+                sleep(pause).await;
+            }
+        };
+        activity.unless_stalled(calls).await.is_none()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_silence_repetition_or_an_endless_call_is_a_stall() {
+        let (short, long) = (PATIENCE / 1000, PATIENCE * 2);
+        assert!(!stalls(long, short, |number| number).await);
+        assert!(!stalls(short, short, |_| 0).await);
+        assert!(stalls(long, short, |_| 0).await);
+        assert!(stalls(short, long, |number| number).await);
+        assert!(stalls(LONGEST_CALL * 2, short, |number| number).await);
+    }
+}

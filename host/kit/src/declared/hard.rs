@@ -68,7 +68,13 @@ impl Theme {
             (Self::SimilarKeys, _) => owned(values::similar_keys(ty)),
             _ => Vec::new(),
         };
-        own.extend(values::containing(ty, &|inner| self.of_type(inner)));
+        let inner = |ty: &Type| {
+            let mut values = self.of_type(ty);
+            // A megabyte in every container would only make the scenario slow.
+            values.retain(|value| value.len() < 100_000);
+            values
+        };
+        own.extend(values::containing(ty, &inner));
         own
     }
 

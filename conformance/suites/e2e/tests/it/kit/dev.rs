@@ -201,3 +201,19 @@ async fn a_script_sees_each_of_its_writes_in_the_target() {
     input.write_all(script.as_bytes()).unwrap();
     says(&end(dev).await, 0, &[r#""v":"a;""#, r#""v":"last""#]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
+async fn a_script_may_use_the_current_time_and_end_its_lines_with_carriage_returns() {
+    let kit = Kit::new("kv-rust", KV);
+    let mut dev = start(&kit.component, &kit.file("kit.toml"), "items");
+    let script = "-- a comment\rINSERT INTO items -- another\rVALUES (8, now());\r\
+                  UPDATE items SET v = current_timestamp WHERE id = 7;\r";
+    let input = dev.stdin.as_mut().unwrap();
+    input.write_all(script.as_bytes()).unwrap();
+    says(
+        &end(dev).await,
+        0,
+        &[r#""id":7,"v":"20"#, r#""id":8,"v":"20"#],
+    );
+}

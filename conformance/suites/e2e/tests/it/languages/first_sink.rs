@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use e2e::{Host, PATIENCE, World, edited};
 
+use super::builds::follows_its_sources;
 use super::projects::{self, BUILD, SHORT_TEST};
 
 const README: &str = include_str!("../../../../../../README.md");
@@ -36,6 +37,7 @@ async fn the_readme_leads_to_a_running_sink() {
     let source = std::fs::read_to_string(project.join("src/sink.ts")).unwrap();
     assert_eq!(source, shown);
     is_not_rebuilt(&project).await;
+    follows_its_sources(&project, "typescript").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -52,6 +54,7 @@ async fn the_readme_of_a_new_project_leads_to_a_running_sink() {
         if let Some(language) = starter.strip_suffix(" --full") {
             projects::check_full_interface(&project, language).await;
         }
+        follows_its_sources(&project, starter.split(' ').next().unwrap()).await;
     }
 }
 
@@ -130,7 +133,7 @@ fn replace_in_config(project: &Path, from: &str, to: &str) {
     std::fs::write(file, config.replace(from, to)).unwrap();
 }
 
-/// Neither a run's files nor a changed configuration make `test` build the component again.
+/// Neither a run's files nor a changed configuration make `test` replace the component.
 async fn is_not_rebuilt(project: &Path) {
     let file = project.join("mz-wasm-sink.toml");
     let config = std::fs::read_to_string(&file).unwrap();

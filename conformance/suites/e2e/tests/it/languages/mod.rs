@@ -1,6 +1,7 @@
 //! The same tests for a sink in each language.
 #![allow(clippy::unwrap_used, reason = "only tests use it")]
 
+mod builds;
 mod crashes;
 mod doors;
 mod exactness;

@@ -280,6 +280,7 @@ async fn builds_and_runs(language: &str) -> PathBuf {
     let component = project.join("my-sink.wasm");
     let tested = attack(&component).await;
     assert_eq!(tested.code, Some(0), "{}", tested.output);
+    super::builds::follows_its_sources(&project, language).await;
     project
 }
 

@@ -80,7 +80,7 @@ impl Project {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the test components and their compilers"]
-async fn the_rest_sink_passes_and_a_misspelled_column_fails_the_type_check() {
+async fn the_rest_sink_passes_unless_it_misspells_a_column_or_rounds_jsonb() {
     let (project, source) = (Project::new("typescript").await, block("ts", 0));
     project
         .test(
@@ -92,6 +92,14 @@ async fn the_rest_sink_passes_and_a_misspelled_column_fails_the_type_check() {
         .await;
     project
         .test(source, &SHORT_TEST.join(" "), 0, "tests passed")
+        .await;
+
+    let exact = edited(source, "tags: 'text[]',", "tags: 'text[]', doc: 'jsonb',");
+    project.test(&exact, "--only numbers", 0, "passed").await;
+    let parsed = "{ ...rest, doc: JSON.parse(JSON.stringify(rest.doc)),";
+    let rounding = edited(&exact, "{ ...rest,", parsed);
+    project
+        .test(&rounding, "--only numbers", 1, "different in doc")
         .await;
 }
 
@@ -130,16 +138,34 @@ async fn slow_both_sinks_pass_and_fail_without_a_status_check_or_an_await() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the test components and their compilers"]
 async fn slow_a_new_project_for_two_views_passes_its_tests_in_each_language() {
-    for (options, unit_test) in [
+    for (options, unit_test, (file, exact, rounding)) in [
         (
             "typescript --events",
             Some("node --import mz-wasm-sink-sdk/typescript --test test/sink.test.ts"),
+            (
+                "src/sink.ts",
+                "JSON.stringify(events)",
+                "JSON.stringify(JSON.parse(JSON.stringify(events)))",
+            ),
         ),
         (
             "python",
             Some(".venv/bin/python -m unittest discover tests -p test_sink.py"),
+            (
+                "sink.py",
+                "row.json_row",
+                "__import__('json').loads(__import__('json').dumps(row.row, default=str))",
+            ),
         ),
-        ("rust", None),
+        (
+            "rust",
+            None,
+            (
+                "src/lib.rs",
+                "row.id), row)",
+                "row.id), serde_json::to_value(row).ok())",
+            ),
+        ),
     ] {
         let project = Project::new(&format!("{options} --from odd")).await;
         if let Some(line) = unit_test {
@@ -149,5 +175,14 @@ async fn slow_a_new_project_for_two_views_passes_its_tests_in_each_language() {
             .run("test --calls=2 --random=5")
             .await
             .assert_clean();
+        let file = project.folder.join(file);
+        let source = fs::read_to_string(&file).unwrap();
+        fs::write(file, edited(&source, exact, rounding)).unwrap();
+        let ended = project.run("test --only numbers").await;
+        assert!(
+            ended.code == Some(1) && ended.output.contains("doc"),
+            "{}",
+            ended.output
+        );
     }
 }
