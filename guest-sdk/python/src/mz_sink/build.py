@@ -178,7 +178,7 @@ def _place(error: BaseException, folder: Path) -> str:
         lines.append((error.filename or "", error.lineno))
     for name, line in reversed(lines):
         path = Path(name)
-        if path.is_relative_to(folder) and not path.is_relative_to(sys.prefix):
+        if path.is_relative_to(folder) and not any(map(path.is_relative_to, (sys.prefix, SDK))):
             return f"{path.relative_to(folder)}:{line}: "
     return ""
 
