@@ -15,7 +15,11 @@ from mz_sink import build, engine
 packages = os.path.abspath("../site")
 sys.path.append(packages)
 site.getsitepackages = lambda: [packages]
-engine.Engine.build = lambda *_: os.urandom(16)
+def compile_engine(self, *python_path):
+    if "acme.picky" in self.app and not python_path:
+        raise engine.BuildError("acme.picky needs the sink")
+    return os.urandom(16)
+engine.Engine.build = compile_engine
 build.main()
 """
 SINK = """
@@ -30,6 +34,7 @@ LIBRARY = {
     "acme/__init__.py": "import acme.errors",
     "acme/errors.py": "class Error(Exception): pass",
     "acme/extras.py": "",
+    "acme/picky.py": "",
     "acme-1.dist-info/METADATA": "Name: acme\nVersion: 1\n",
 }
 
@@ -85,6 +90,13 @@ class BuildTest(unittest.TestCase):
             (project / file).write_text("changed")
             self.assertTrue(self.needs_engine(project), file)
         self.assertFalse((self.root / "mz-wasm-sink").exists())
+
+    def test_a_shared_engine_that_has_failed_is_tried_again_only_after_an_edit(self):
+        project = self.project("a", "import acme.picky")
+        self.assertIn("does not load on its own", self.build(project).stderr)
+        self.assertFalse(self.needs_engine(project))
+        (project / "sink.py").write_text("import acme" + SINK)
+        self.assertIn("for these libraries", self.build(project).stdout)
 
     def test_a_relative_path_fails_the_build_and_keeps_the_component(self):
         project = self.project("a", "open('relative').read()")

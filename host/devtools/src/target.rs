@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use mz_sink_config::{ComponentPlace, Config, Emulator};
+use mz_sink_config::{ComponentPlace, Config, Emulator, PostgresConnection};
 use mz_sink_kit::{DeclaredTable, Facts, Features, Target};
 use mz_sink_protocol::delivery::DeliveryMode;
 use mz_sink_protocol::evolution::SchemaPolicy;
@@ -31,6 +31,9 @@ const TRANSACTION: Duration = Duration::from_secs(1);
 
 /// The same for a COPY, which counts as one statement.
 const STATEMENT: Duration = Duration::from_secs(3);
+
+/// The limit on both if the configuration sets them, because each frozen worker costs that long.
+const LONGEST_POSTGRES_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A sink under test.
 pub struct SinkUnderTest {
@@ -164,10 +167,7 @@ impl Target for SinkUnderTest {
     async fn place(&self, run: &str) -> Result<RunTarget, String> {
         let refused = |error: Failure| error.text().to_owned();
         let (mut config, servers) = self.emulation.start(run).await.map_err(refused)?;
-        for connection in config.postgres.values_mut() {
-            connection.idle_timeout = connection.idle_timeout.min(TRANSACTION);
-            connection.statement_timeout = connection.statement_timeout.min(STATEMENT);
-        }
+        config.postgres.values_mut().for_each(shorten_timeouts);
         let mut capabilities = capabilities::configure(&config).map_err(refused)?;
         if self.mode.waits_out_throttling() {
             capabilities::retry_throttled(&mut capabilities);
@@ -258,5 +258,47 @@ impl Target for SinkUnderTest {
         place.config.emulates_target()
             && place.config.postgres.is_empty()
             && place.config.capability_names().next().is_none()
+    }
+}
+
+/// Errors advise raising these timeouts, so a configured one counts.
+fn shorten_timeouts(connection: &mut PostgresConnection) {
+    let default = PostgresConnection::default();
+    let shorten = |timeout: &mut Duration, default, short| {
+        *timeout = if *timeout == default {
+            short
+        } else {
+            LONGEST_POSTGRES_TIMEOUT.min(*timeout)
+        };
+    };
+    shorten(
+        &mut connection.idle_timeout,
+        default.idle_timeout,
+        TRANSACTION,
+    );
+    shorten(
+        &mut connection.statement_timeout,
+        default.statement_timeout,
+        STATEMENT,
+    );
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_configuration_can_raise_the_timeouts_of_postgresql() {
+        for (configured, expected) in [(300, [1, 3]), (2, [2, 2]), (10, [10, 10]), (900, [20, 20])]
+        {
+            let mut connection = PostgresConnection {
+                idle_timeout: Duration::from_secs(configured),
+                statement_timeout: Duration::from_secs(configured),
+                ..PostgresConnection::default()
+            };
+            shorten_timeouts(&mut connection);
+            let timeouts = [connection.idle_timeout, connection.statement_timeout];
+            assert_eq!(timeouts, expected.map(Duration::from_secs));
+        }
     }
 }

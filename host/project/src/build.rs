@@ -9,6 +9,7 @@ use std::process::Command;
 use crate::candidate::Candidate;
 use crate::compiled::{self, Programs, run, starts};
 use crate::error::Error;
+use crate::inputs::{self, Inputs};
 use crate::language::{Language, install};
 use crate::{manifest, rust};
 
@@ -53,7 +54,7 @@ pub fn build_candidate(folder: &Path, out: Option<&Path>) -> Result<Candidate, E
     compile(folder, out, Programs::default())
 }
 
-/// Always runs the language's tools, because only they know what a build reads.
+/// Leaves it to the language's tools to skip work, because only they know what a build reads.
 fn compile(folder: &Path, out: Option<&Path>, programs: Programs<'_>) -> Result<Candidate, Error> {
     let project = fs::canonicalize(folder).map_err(Error::file(folder))?;
     let (language, name) = manifest::find(&project)?;
@@ -66,6 +67,12 @@ fn compile(folder: &Path, out: Option<&Path>, programs: Programs<'_>) -> Result<
         project: project.clone(),
     })?;
     let file = candidate.file();
+    if matches!(
+        language,
+        Language::JavaScript | Language::TypeScript | Language::Python
+    ) {
+        candidate.start_from_installed();
+    }
     match language {
         Language::Rust => rust::build(&project, file)?,
         Language::JavaScript | Language::TypeScript => javascript(&project, file)?,
@@ -121,9 +128,26 @@ fn python(project: &Path, component: &Path) -> Result<(), Error> {
     if !starts(command().args(["-c", probe])) {
         return Err(not_installed(project, Language::Python));
     }
+    let inputs = inputs::has_old_sdk(project).then(|| python_inputs(project, command()));
+    let inputs = inputs.flatten();
+    if (inputs.as_ref()).is_some_and(|inputs| inputs.are_built(project, component)) {
+        return Ok(());
+    }
     let mut tool = command();
     tool.args(["-m", "mz_sink.build", "--out"]).arg(component);
-    run("componentize-py", tool, project)
+    run("componentize-py", tool, project)?;
+    if let Some(inputs) = inputs {
+        inputs.record(project, component);
+    }
+    Ok(())
+}
+
+fn python_inputs(project: &Path, mut python: Command) -> Option<Inputs> {
+    let printed = python.args(["-c", "import sys; print(*sys.path, sep='\\n')"]);
+    let printed = printed.output().ok()?;
+    let path = String::from_utf8_lossy(&printed.stdout);
+    let path: Vec<_> = path.lines().map(|folder| project.join(folder)).collect();
+    Inputs::scan(project, &path).filter(|_| printed.status.success())
 }
 
 /// An import path that begins with the project's `sdk` folder, if its requirements name that. pip
@@ -149,6 +173,25 @@ fn not_installed(project: &Path, language: Language) -> Error {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// The SDK of 0.1.6 skips building an engine only if it finds its last output.
+    #[test]
+    #[ignore = "needs Node"]
+    fn the_javascript_sdk_finds_its_last_output() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let tool = folder.path().join("node_modules/mz-wasm-sink-sdk/build");
+        fs::create_dir_all(&tool).expect("a folder");
+        let append = "require('fs').appendFileSync(process.argv[3], 'x')";
+        fs::write(tool.join("main.js"), append).expect("a file");
+        fs::write(folder.path().join("package.json"), r#"{"name": "j"}"#).expect("a file");
+        for expected in ["x", "xx"] {
+            let built = build(folder.path(), None).expect("a build");
+            assert_eq!(
+                fs::read_to_string(built.component).expect("a file"),
+                expected
+            );
+        }
+    }
 
     #[test]
     fn dependencies_that_are_not_installed_are_told_with_the_command() {

@@ -34,6 +34,13 @@ impl Candidate {
         })
     }
 
+    /// Copies the project's component to the temporary file, for a tool that skips work if its output
+    /// is current.
+    pub(crate) fn start_from_installed(&self) {
+        // Without the copy, the tool merely does all of its work.
+        let _ = fs::read(self.destination()).and_then(|bytes| fs::write(&self.file, bytes));
+    }
+
     /// The temporary file.
     #[must_use]
     pub fn file(&self) -> &Path {

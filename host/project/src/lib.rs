@@ -16,6 +16,7 @@ mod component;
 mod create;
 mod declare;
 mod error;
+mod inputs;
 mod language;
 mod manifest;
 mod name;

@@ -18,7 +18,7 @@ from mz_sink import host
 from mz_sink.calls import OPTIONAL_EXPORTS, Calls
 from mz_sink.compat import missing
 from mz_sink.dependencies import HTTP_CLIENTS, Dependencies
-from mz_sink.engine import ARCHIVE, BuildError, Engine, attach, zipped
+from mz_sink.engine import ARCHIVE, PROJECT_CACHE, BuildError, Engine, attach, zipped
 from mz_sink.loading import SDK, LoadRecord, top_modules
 from mz_sink.runtime import MANIFEST
 from mz_sink.world import CONTRACTS, Refusal, World, import_line
@@ -221,6 +221,11 @@ def _with_script(
     if missing.MODULES & dependencies.unconditional_imports:
         return None
     obstacle = record.obstacle(files)
+    # A failed attempt takes as long as an engine, so it is not repeated for the same sources.
+    if not obstacle and (project.folder / PROJECT_CACHE).exists():
+        engine = _engine_with_sink(project, world, dependencies)
+        if engine.is_cached_in_project(project.folder, record.modules, record.inputs()):
+            obstacle = "did not load on a shared engine"
     if not obstacle:
         if read := sorted(files.keys() - packaged.keys()):
             print(
@@ -262,10 +267,7 @@ def _imports_to_probe(dependencies: Dependencies, record: LoadRecord) -> list[st
     ]
 
 
-def _preloaded(
-    project: Project, world: World, dependencies: Dependencies, record: LoadRecord | None
-) -> bytes:
-    """The component as an engine that has loaded the sink."""
+def _engine_with_sink(project: Project, world: World, dependencies: Dependencies) -> Engine:
     app = APP.format(
         capabilities=world.capabilities,
         own_modules=[package.name for package in dependencies.own],
@@ -276,7 +278,14 @@ def _preloaded(
     )
     wit = world.files(project.world and project.folder / "wit", has_script=False)
     archive = dependencies.files(dependencies.packages) | _sdk_files()
-    engine = Engine(app, world.name, wit, archive)
+    return Engine(app, world.name, wit, archive)
+
+
+def _preloaded(
+    project: Project, world: World, dependencies: Dependencies, record: LoadRecord | None
+) -> bytes:
+    """The component as an engine that has loaded the sink."""
+    engine = _engine_with_sink(project, world, dependencies)
     try:
         if not record:
             return engine.build(project.folder)

@@ -29,6 +29,7 @@ INSTALLATION_FILES = re.compile(
     r"^\.\./|__pycache__/|\.dist-info/(INSTALLER|REQUESTED|direct_url\.json)\b"
 )
 """What an installer adds to a package. The scripts among it have the path of their environment."""
+PROJECT_CACHE = "__pycache__/mz-sink-engine"
 TOOL = "import sys, componentize_py; sys.exit(componentize_py.script())"
 """The program `componentize-py`. Its file names the folder that it was installed in, and would not
 start after the project was moved."""
@@ -87,8 +88,13 @@ class Engine:
     ) -> bytes:
         """As `cached`, for an engine that loads the project in `folder`, and may read `files`. Every
         edit needs another one, which must not displace the shared engines."""
-        file = folder / "__pycache__/mz-sink-engine" / self._entry(modules, files)
+        file = folder / PROJECT_CACHE / self._entry(modules, files)
         return _cached(file, 1, lambda: self.build(folder), "with the sink's code")
+
+    def is_cached_in_project(
+        self, folder: Path, modules: Mapping[str, Path], files: Mapping[str, Path | bytes]
+    ) -> bool:
+        return (folder / PROJECT_CACHE / self._entry(modules, files)).exists()
 
     def _entry(self, modules: Mapping[str, Path], files: Mapping[str, Path | bytes]) -> str:
         """A file name that depends on what the engine contains, and not on where that is installed."""
