@@ -17,7 +17,7 @@ const EXPORTS = new Map([
 ]);
 
 /** The files of the SDK that make an engine. */
-const BUILDERS = ['./binary.js', './componentize.js', './preinitialize.js', './snapshot.js'];
+const BUILDERS = ['./binary.js', './componentize.js', './launcher.js', './preinitialize.js', './snapshot.js'];
 
 /**
  * Builds the engine, unless an earlier build of any project has needed the same one.

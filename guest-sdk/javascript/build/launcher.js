@@ -23,6 +23,16 @@ export async function buildInNode(build, options, folder) {
 }
 
 /**
+ * Removes what the launcher's shell has added. An engine keeps its environment in its memory, and would
+ * take one project's path into the components of all others.
+ *
+ * @param {Record<string, string | undefined>} environment
+ */
+export function withoutShellVariables(environment) {
+  return Object.fromEntries(Object.entries(environment).filter(([name]) => !/^(PWD|OLDPWD|SHLVL|_)$/.test(name)));
+}
+
+/**
  * Writes a program that runs `preinitialize.js`. componentize-js starts it without a `PATH`.
  *
  * @param {string} folder

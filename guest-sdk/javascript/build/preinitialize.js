@@ -4,6 +4,7 @@ import { readFileSync, writeFileSync } from 'node:fs';
 import { WASI } from 'node:wasi';
 
 import { disableOptimizer } from './baseline.js';
+import { withoutShellVariables } from './launcher.js';
 import { snapshot } from './snapshot.js';
 
 disableOptimizer();
@@ -14,7 +15,7 @@ const parameters = process.argv.slice(2);
 const option = (name) => parameters.find((each) => each.startsWith(`${name}=`))?.slice(name.length + 1) ?? '';
 
 const preopens = { [option('--dir')]: option('--dir'), '/': option('--mapdir').slice('/::'.length) };
-const wasi = new WASI({ version: 'preview1', env: process.env, preopens });
+const wasi = new WASI({ version: 'preview1', env: withoutShellVariables(process.env), preopens });
 
 /** @param {WebAssembly.Module} module */
 function instantiate(module) {
