@@ -5,10 +5,14 @@ import { register } from 'node:module';
 import { dirname, join } from 'node:path';
 import { tmpdir } from 'node:os';
 
+import { buildInNode } from './launcher.js';
 import { Refusal } from './refusal.js';
+import { withGrownSplicerHeap } from './splicer_heap.js';
 
 register('./shim_resolver.js', import.meta.url, { data: import.meta.resolve('@bytecodealliance/jco') });
-const { DEFAULT_FEATURES, componentize: build } = await import('@bytecodealliance/componentize-js');
+const { DEFAULT_FEATURES, componentize: build } = await withGrownSplicerHeap(
+  () => import('@bytecodealliance/componentize-js'),
+);
 
 export async function componentize({ source, features, world, files }) {
   const work = await mkdtemp(join(tmpdir(), 'mz-sink-build-'));
@@ -19,13 +23,13 @@ export async function componentize({ source, features, world, files }) {
       await mkdir(dirname(join(witPath, name)), { recursive: true });
       await writeFile(join(witPath, name), text);
     }
-    const { component } = await build({
+    const options = {
       sourcePath,
       witPath,
       worldName: world,
       disableFeatures: DEFAULT_FEATURES.filter((feature) => !features.includes(feature)),
-    });
-    return component;
+    };
+    return (await buildInNode(build, options, work)).component;
   } catch (error) {
     throw new Refusal(`the component cannot be built: ${error.message ?? error}`);
   } finally {

@@ -1,9 +1,21 @@
-//! Detects that a Python project has not changed since its last build. The tools of the other
-//! languages do that themselves.
+//! Detects that a Python project with an SDK before 0.1.8 has not changed since its last build.
+//!
+//! Those SDKs do not cache an engine that includes the sink's code. Building one takes half a minute,
+//! and gives other bytes each time, so an unchanged `deploy` would restart the sink.
 
 use std::fs;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::{Path, PathBuf};
+
+use wasmparser::{Parser, Payload};
+
+use crate::manifest;
+
+/// The first SDK that caches every engine.
+const CACHING_SDK: [u32; 3] = [0, 1, 8];
+
+/// The custom section of a component whose code is attached to a shared engine.
+const SCRIPT_SECTION: &str = "mz-sink-script";
 
 /// Ends a cycle of symbolic links.
 const MAX_DEPTH: usize = 32;
@@ -24,7 +36,8 @@ impl Inputs {
         Some(inputs)
     }
 
-    /// Whether `component` was built from exactly these inputs.
+    /// Whether `component` was built from exactly these inputs. Always false for a component with a
+    /// script, whose build is quick.
     pub(crate) fn are_built(&self, project: &Path, component: &Path) -> bool {
         let recorded = fs::read_to_string(record_file(project)).ok();
         recorded.is_some() && recorded == self.fingerprint(component)
@@ -39,9 +52,13 @@ impl Inputs {
     }
 
     fn fingerprint(&self, component: &Path) -> Option<String> {
-        let mut all = Self(self.0.clone());
-        all.add(component, 0)?;
-        Some(format!("{:016x}\n", all.0.finish()))
+        let bytes = fs::read(component).ok()?;
+        let has_script = Parser::new(0).parse_all(&bytes).any(|payload| {
+            matches!(payload, Ok(Payload::CustomSection(section)) if section.name() == SCRIPT_SECTION)
+        });
+        let mut all = self.0.clone();
+        all.write(&bytes);
+        (!has_script).then(|| format!("{:016x}\n", all.finish()))
     }
 
     fn add(&mut self, path: &Path, depth: usize) -> Option<()> {
@@ -62,6 +79,17 @@ impl Inputs {
     }
 }
 
+/// Whether the project's `sdk` folder is older than [`CACHING_SDK`].
+pub(crate) fn has_old_sdk(project: &Path) -> bool {
+    let version = || -> Option<Vec<u32>> {
+        let text = manifest::read(&project.join("sdk/pyproject.toml")).ok()?;
+        let table = manifest::parse_toml(&text).ok()?;
+        let numbers = table.get("project")?.get("version")?.as_str()?.split('.');
+        numbers.map(|number| number.parse().ok()).collect()
+    };
+    version().is_some_and(|version| version[..] < CACHING_SDK[..])
+}
+
 fn entries(folder: &Path) -> Option<Vec<PathBuf>> {
     let paths = fs::read_dir(folder).ok()?.map(|it| Some(it.ok()?.path()));
     let mut paths: Vec<_> = paths.collect::<Option<_>>()?;
@@ -69,12 +97,13 @@ fn entries(folder: &Path) -> Option<Vec<PathBuf>> {
     Some(paths)
 }
 
-/// Whether an entry of the project's folder is a configuration, a component, a sink's state or hidden.
+/// Whether an entry of the project's folder is its configuration, a component, a sink's state, or
+/// belongs to a tool. The packages of `.venv` are on Python's path.
 fn is_run_time_file(path: &Path) -> bool {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
-    let is_config = name.ends_with(".toml") && name != "pyproject.toml";
+    let is_hidden_folder = name.starts_with('.') && path.is_dir();
     let is_state = name.contains(".checkpoint") || name.contains(".dead-letters.");
-    is_config || is_state || name.starts_with('.') || name.ends_with(".wasm")
+    name == "mz-wasm-sink.toml" || is_state || is_hidden_folder || name.ends_with(".wasm")
 }
 
 /// Projects already keep this folder out of git.
@@ -100,7 +129,8 @@ mod tests {
             (project.join("sink.checkpoint"), false),
             (project.join("sink.dead-letters.jsonl"), false),
             (project.join("sink.py"), true),
-            (project.join("pyproject.toml"), true),
+            (project.join("data.toml"), true),
+            (project.join(".env"), true),
             (path[0].join("library.py"), true),
             (component.clone(), true),
         ] {
@@ -109,7 +139,23 @@ mod tests {
             let is_built = scan().expect("inputs").are_built(project, &component);
             assert_eq!(is_built, !needs_build, "{file:?}");
         }
+        let with_script = wat::parse_str(r#"(component (@custom "mz-sink-script" ""))"#);
+        fs::write(&component, with_script.expect("a component")).expect("a file");
+        scan().expect("inputs").record(project, &component);
+        assert!(!scan().expect("inputs").are_built(project, &component));
         fs::write(path[0].join("__editable___a_finder.py"), "").expect("a file");
         assert!(scan().is_none());
+    }
+
+    #[test]
+    fn later_sdks_always_run() {
+        let project = tempfile::tempdir().expect("a folder");
+        assert!(!has_old_sdk(project.path()));
+        fs::create_dir(project.path().join("sdk")).expect("a folder");
+        for (version, is_old) in [("0.1.7", true), ("0.1.8", false), ("0.1.10", false)] {
+            let manifest = format!("project.version = '{version}'");
+            fs::write(project.path().join("sdk/pyproject.toml"), manifest).expect("a file");
+            assert_eq!(has_old_sdk(project.path()), is_old, "{version}");
+        }
     }
 }

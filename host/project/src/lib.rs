@@ -10,6 +10,7 @@
 //! Nothing here runs a component or knows what a host grants it.
 
 mod build;
+mod candidate;
 mod compiled;
 mod component;
 mod create;
@@ -29,7 +30,9 @@ pub use error::Error;
 pub use language::{Form, Language};
 #[doc(hidden)]
 pub use {
+    build::build_candidate,
+    candidate::Candidate,
     create::create_for,
     declare::{SourceColumn, SourceView},
-    stale::StaleBuild,
+    stale::{StaleBuild, project_of},
 };
