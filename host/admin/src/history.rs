@@ -115,7 +115,7 @@ impl History {
                 changes: 0,
             });
             // A large snapshot would otherwise show as hours of nothing and one spike.
-            let loaded = sink.progress.loading().map_or(0, |loading| loading.rows);
+            let loaded = sink.progress.sending().map_or(0, |sending| sending.rows);
             let written = worker.rows_committed + loaded;
             let changes = written.saturating_sub(series.changes);
             series.changes = written;

@@ -156,6 +156,7 @@ async fn open(
 /// Updates the record of settled rows after a write. Returns whether the write has failed after
 /// settling rows that a retry skips.
 fn end_attempt(prepare: &Prepare, written: &Result<(), WriteError>) -> bool {
+    prepare.progress.set_pulled(None);
     let acknowledged = &prepare.acknowledged;
     let Err(error) = written else {
         acknowledged.reset();

@@ -54,6 +54,7 @@ pub async fn show(progress: Arc<Progress>, style: Style) {
     let live = live.then(|| LiveLine::new(spinner()));
     let mut shown = Shown {
         snapshot: progress.snapshot(),
+        sent: 0,
         at: Instant::now(),
     };
     let mut has_caught_up = false;
@@ -66,24 +67,32 @@ pub async fn show(progress: Arc<Progress>, style: Style) {
             && (lag <= MAX_LAG || snapshot.seen.unwritten.is_none());
         has_caught_up |= is_current;
         let pace = pace(style, is_current, has_caught_up);
-        if live.is_none() && !shown.is_over(snapshot, at, pace) {
+        let loading = progress.sending();
+        let sent = loading.map_or(0, |loading| loading.rows);
+        let next = Shown { snapshot, sent, at };
+        if live.is_none() && !shown.is_over(&next, pace) {
             continue;
         }
-        let rate = rate(shown.snapshot, snapshot, at - shown.at);
-        shown = Shown { snapshot, at };
+        // A sink pulls the rows of a long write in bursts, so only their average rate is meaningful.
+        let rate = match loading {
+            Some(loading) => rate(loading.rows, loading.elapsed),
+            None => rate(next.rows().saturating_sub(shown.rows()), at - shown.at),
+        };
+        shown = next;
         if style != Style::Events {
             // The checkpoint of an idle sink trails the clock although its target is current.
             snapshot.committed = progress.current_frontier();
         }
-        let loading = progress.loading();
         let prefixed = |separator, rest: String| match loading {
-            Some(loading) => text::loading(loading) + separator + &rest,
+            Some(loading) => text::loading(loading, snapshot.seen.activity) + separator + &rest,
             None => rest,
         };
         match &live {
-            Some(live) => live.set(prefixed("\n  ", text::block(&snapshot, rate))),
+            Some(live) => live.set(prefixed("\n  ", text::block(&snapshot, sent, rate))),
             None if style == Style::Events => report(&snapshot, rate, loading),
-            None if output::try_tell(&prefixed("; ", text::line(snapshot, rate))).is_err() => {
+            None if output::try_tell(&prefixed("; ", text::line(snapshot, sent, rate)))
+                .is_err() =>
+            {
                 return;
             }
             None => {}
@@ -108,6 +117,8 @@ fn report(now: &Snapshot, rate: u64, loading: Option<SnapshotProgress>) {
         frontier = now.committed,
         changes = now.rows_committed,
         changes_per_second = rate,
+        rows_sent = loading.map(|loading| loading.rows),
+        rows_total = loading.map(|loading| loading.total),
         snapshot_ratio = loading.map(|loading| loading.ratio()),
         snapshot_left_ms = loading.and_then(|loading| loading.remaining()).map(millis),
         last_commit_ago_ms = now.since_commit.map(millis),
@@ -123,13 +134,19 @@ fn report(now: &Snapshot, rate: u64, loading: Option<SnapshotProgress>) {
 /// What the last line said, and when.
 struct Shown {
     snapshot: Snapshot,
+    /// The rows that were sent, but not committed.
+    sent: u64,
     at: Instant,
 }
 
 impl Shown {
+    fn rows(&self) -> u64 {
+        self.snapshot.rows_committed + self.sent
+    }
+
     /// Whether it is time for another line. A new frontier alone is no reason: the server sends
     /// progress rows even when an object does not change.
-    fn is_over(&self, now: Snapshot, at: Instant, (busy, idle): Pace) -> bool {
+    fn is_over(&self, next: &Self, (busy, idle): Pace) -> bool {
         let news = |s: Snapshot| {
             (
                 (s.rows_committed, s.batches, s.retries),
@@ -137,12 +154,12 @@ impl Shown {
                 (s.committed == 0, s.committed == CLOSED),
             )
         };
-        let wait = if news(self.snapshot) == news(now) {
+        let wait = if (news(self.snapshot), self.sent) == (news(next.snapshot), next.sent) {
             idle
         } else {
             busy
         };
-        at.duration_since(self.at) >= wait
+        next.at.duration_since(self.at) >= wait
     }
 }
 
@@ -152,8 +169,7 @@ fn spinner() -> ProgressBar {
     bar
 }
 
-fn rate(before: Snapshot, now: Snapshot, elapsed: Duration) -> u64 {
-    let rows = now.rows_committed.saturating_sub(before.rows_committed);
+fn rate(rows: u64, elapsed: Duration) -> u64 {
     (rows as f64 / elapsed.as_secs_f64().max(0.001)) as u64
 }
 
@@ -170,7 +186,12 @@ mod tests {
         };
         let mut now = snapshot;
         change(&mut now);
-        Shown { snapshot, at }.is_over(now, at + Duration::from_millis(millis), LINES)
+        let shown = |snapshot, at| Shown {
+            snapshot,
+            sent: 0,
+            at,
+        };
+        shown(snapshot, at).is_over(&shown(now, at + Duration::from_millis(millis)), LINES)
     }
 
     #[test]

@@ -5,7 +5,7 @@ use std::time::Duration;
 use indicatif::{HumanBytes, HumanCount};
 use jiff::{Timestamp, ZonedDateTime};
 use mz_sink_driver::{Snapshot, SnapshotProgress};
-use mz_sink_health::stuck;
+use mz_sink_health::{Activity, stuck};
 use mz_sink_message::plural::counted;
 use mz_sink_protocol::types::CLOSED;
 
@@ -47,12 +47,20 @@ fn reached(committed: u64, now: &ZonedDateTime) -> String {
     format!("up to {day}{time}, {lag}")
 }
 
-/// The most important part comes first, because a terminal may show only 80 characters.
-pub fn line(now: Snapshot, rate: u64) -> String {
+/// The most important part comes first, because a terminal may show only 80 characters. `sent`
+/// counts the rows of an unfinished write.
+pub fn line(now: Snapshot, sent: u64, rate: u64) -> String {
     let reached = reached(now.committed, &ZonedDateTime::now());
     format!(
-        "{} committed, {}/s, {reached}{}; {}, {} read, {} buffered{}",
-        counted(HumanCount(now.rows_committed), "row", "rows"),
+        "{}, {}/s, {reached}{}; {}, {} read, {} buffered{}",
+        match sent {
+            0 => counted(
+                HumanCount(now.rows_committed),
+                "row committed",
+                "rows committed"
+            ),
+            sent => counted(HumanCount(sent), "row sent", "rows sent"),
+        },
         HumanCount(rate),
         match now.seen.margin_ms.filter(|_| now.is_margin_low) {
             Some(margin @ 0..) => {
@@ -80,13 +88,18 @@ fn in_prose(time: Duration) -> String {
     }
 }
 
-/// The progress of a streamed snapshot.
-pub fn loading(now: SnapshotProgress) -> String {
+/// The progress of a long write.
+pub fn loading(now: SnapshotProgress, activity: Activity) -> String {
     let left = now
         .remaining()
         .map(|left| format!(", about {} left", in_prose(left)));
     format!(
-        "snapshot {}% of {} rows{}",
+        "{} {}% of {} rows{}",
+        if activity == Activity::Snapshot {
+            "snapshot"
+        } else {
+            "batch"
+        },
         (now.ratio() * 100.0).floor(),
         HumanCount(now.total),
         left.unwrap_or_default()
@@ -94,7 +107,7 @@ pub fn loading(now: SnapshotProgress) -> String {
 }
 
 /// Several lines for a terminal, which change in place.
-pub fn block(now: &Snapshot, rate: u64) -> String {
+pub fn block(now: &Snapshot, sent: u64, rate: u64) -> String {
     let state = now.seen.activity.name();
     let commit = now.since_commit.map_or_else(
         || "no commit yet".into(),
@@ -102,6 +115,7 @@ pub fn block(now: &Snapshot, rate: u64) -> String {
     );
     // Before the first commit, what was read shows that the snapshot goes on.
     let rows = match now.rows_committed {
+        _ if sent > 0 => counted(HumanCount(sent), "row sent", "rows sent"),
         0 => counted(HumanCount(now.rows_read), "change read", "changes read"),
         rows => counted(HumanCount(rows), "change committed", "changes committed"),
     };
@@ -161,7 +175,7 @@ mod tests {
             committed: 1_700_000_000_000,
             ..Snapshot::default()
         };
-        let line = line(now, 12_345);
+        let line = line(now, 0, 12_345);
         let (first, _) = line.split_once(';').expect("two parts");
         assert!(first.ends_with("old or replayed"), "{first}");
         // The spinner takes two columns.
@@ -179,7 +193,7 @@ mod tests {
             since_commit: Some(Duration::from_secs(86_399)),
             ..Snapshot::default()
         };
-        for line in block(&now, 999_999).lines() {
+        for line in block(&now, 0, 999_999).lines() {
             // The spinner takes two columns.
             assert!(line.chars().count() <= 78, "{line}");
         }

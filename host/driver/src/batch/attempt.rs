@@ -148,6 +148,10 @@ impl BatchReader {
     /// Records that the sink has pulled `chunk` at the position `first`.
     pub(super) fn end_pull(&mut self, first: u64, chunk: &Arc<Chunk>) {
         self.attempt.last_pull = first..first + chunk.rows() as u64;
+        if self.is_tracked {
+            let pulled = (self.attempt.last_pull.end, self.info.rows);
+            self.prepare.progress.set_pulled(Some(pulled));
+        }
         let Some(pulled) = &self.attempt.pulled else {
             return;
         };

@@ -9,7 +9,7 @@ use super::{Progress, lock};
 /// How long a write must have run for its progress to be shown.
 const MIN_SHOWN: Duration = Duration::from_secs(1);
 
-/// The progress of a write whose delivered rows are not sent again.
+/// The progress of a write.
 #[derive(Debug)]
 pub(super) struct Delivery {
     rows: u64,
@@ -33,6 +33,26 @@ impl Delivery {
 }
 
 impl Progress {
+    /// Like [`Self::loading`], but also covers a long write whose rows a failure would send again.
+    #[doc(hidden)]
+    pub fn sending(&self) -> Option<SnapshotProgress> {
+        (self.loading()).or_else(|| lock(&self.pulled).as_ref()?.shown())
+    }
+
+    /// Records how many rows of the current write the sink has pulled, and how many it has.
+    pub(crate) fn set_pulled(&self, now: Option<(u64, u64)>) {
+        let mut pulled = lock(&self.pulled);
+        let since = pulled
+            .as_ref()
+            .map_or_else(Instant::now, |before| before.since);
+        *pulled = now.map(|(rows, total)| Delivery {
+            rows,
+            total,
+            initial: 0,
+            since,
+        });
+    }
+
     /// Returns how many rows of the current write are delivered, and how many it has.
     pub(crate) fn delivery(&self) -> Option<(u64, u64)> {
         let delivery = lock(&self.delivery);

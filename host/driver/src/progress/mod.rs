@@ -75,6 +75,8 @@ pub struct Progress {
     /// attempt)`.
     loading: Mutex<Option<(u64, u64, Instant)>>,
     delivery: Mutex<Option<Delivery>>,
+    /// The rows that the sink has pulled in the current attempt at a write.
+    pulled: Mutex<Option<Delivery>>,
     retries: Mutex<BTreeMap<&'static str, u64>>,
     dead_letters: Mutex<BTreeMap<String, u64>>,
 }
@@ -327,6 +329,7 @@ impl Progress {
         self.set_names_unchecked(None);
         self.set_loading(None);
         self.set_delivery(None);
+        self.set_pulled(None);
         // A takeover by another worker is no failure of the sink.
         if let Outcome::Failed(error) = outcome
             && error.code() != "fenced"
