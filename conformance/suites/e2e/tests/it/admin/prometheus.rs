@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use super::{TOKEN, address, client};
 
-pub(super) const ALERTS: &str = concat!(
+pub(crate) const ALERTS: &str = concat!(
     env!("CARGO_MANIFEST_DIR"),
     "/../../../host/deploy/monitoring/alerts.yaml"
 );
@@ -61,14 +61,16 @@ async fn start(directory: &Directory) -> (String, Server) {
 }
 
 /// The queries of the dashboard, for all sinks.
-fn panels() -> Vec<String> {
+pub(crate) fn panels() -> Vec<String> {
     let dashboard: Value = serde_json::from_str(DASHBOARD).unwrap();
     let panels = dashboard["panels"].as_array().unwrap().iter();
     let targets = panels.flat_map(|panel| panel["targets"].as_array().unwrap());
     let queries = targets.map(|target| target["expr"].as_str().unwrap());
-    queries
-        .map(|query| query.replace("$tenant", ".*").replace("$sink", ".*"))
-        .collect()
+    let for_all = |query: &str| {
+        let variables = ["$job", "$namespace", "$tenant", "$sink"].iter();
+        variables.fold(query.to_owned(), |query, name| query.replace(name, ".*"))
+    };
+    queries.map(for_all).collect()
 }
 
 /// The names and the queries of the alerts.
