@@ -280,11 +280,8 @@ impl fmt::Display for Verification {
             )?;
         }
         if !self.not_compared.is_empty() {
-            let names = self
-                .not_compared
-                .iter()
-                .map(|name| name.escape_debug().to_string());
-            write!(f, " (not compared: {})", Vec::from_iter(names).join(", "))?;
+            let names = mz_sink_message::names::quoted(&self.not_compared);
+            write!(f, " (not compared: {names})")?;
         }
         Ok(())
     }

@@ -64,7 +64,7 @@ impl DeclaredColumn {
         let Self { name, sql_type, .. } = self;
         let mut columns = object.columns.iter();
         let Some((column, actual)) = columns.find(|(column, _)| column.name == *name) else {
-            return Err(format!("the column {name} is missing"));
+            return Err(format!("the column {name:?} is missing"));
         };
         let declared = column_type(sql_type, -1);
         let is_converted = declared.value_type() != column.ty.value_type();
@@ -73,7 +73,7 @@ impl DeclaredColumn {
         let changes_key = is_converted && column.ty == ColumnType::Float32 && key.contains(name);
         if !self.accepts(actual) || changes_key {
             return Err(format!(
-                "the column {name} is {actual}, but the sink declares {sql_type}"
+                "the column {name:?} is {actual}, but the sink declares {sql_type}"
             ));
         }
         let mut column = column.clone();
@@ -118,8 +118,8 @@ impl Declaration {
 
     fn unknown_view(&self, name: &str) -> String {
         let known = self.views.iter().filter_map(|view| view.name.as_deref());
-        let known = known.collect::<Vec<_>>().join(", ");
-        format!("the sink declares columns for the views {known}, but not for {name}")
+        let known = mz_sink_message::names::quoted(known);
+        format!("the sink declares columns for the views {known}, but not for {name:?}")
     }
 
     /// Returns a copy of `view` with only the declared columns and the key columns. `view` must
@@ -166,7 +166,7 @@ impl Declaration {
             format!(
                 "the sink declares {} not null, but the view allows NULL, and such a row becomes a \
                  dead letter; filter those rows out in the view, or accept NULL in the sink",
-                names.join(", ")
+                mz_sink_message::names::quoted(names)
             )
         })
     }

@@ -130,7 +130,7 @@ impl SchemaPolicy {
         (!names.is_empty()).then(|| {
             format!(
                 "the sink gets {} in Materialize's text form; {remedy}",
-                names.join(", ")
+                mz_sink_message::names::quoted(names)
             )
         })
     }

@@ -6,6 +6,8 @@
 pub mod excerpt;
 #[doc(hidden)]
 mod message;
+#[doc(hidden)]
+pub mod names;
 pub mod plural;
 #[doc(hidden)]
 pub mod redact;

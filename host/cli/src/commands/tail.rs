@@ -197,7 +197,8 @@ async fn tail(arguments: &Arguments) -> Result<(), Failure> {
     let shown = tail_within(source, planned, live, Arc::new(spill), show, shutdown).await;
     shown.map_err(|error| match live_failure(error) {
         failure if has_unknown_key => {
-            failure.advise(format!("choose the key from {}", names.join(", ")))
+            let names = mz_sink_message::names::quoted(&names);
+            failure.advise(format!("choose the key from {names}"))
         }
         failure => failure,
     })

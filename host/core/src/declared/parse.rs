@@ -88,7 +88,7 @@ fn view(name: Option<String>, columns: &RawValue) -> Result<DeclaredView, String
         let definition: String = serde_json::from_str(value.get()).unwrap_or_default();
         DeclaredColumn::parse(&name, &definition).ok_or_else(|| {
             format!(
-                "the column {name} has the unknown type {:.80}; use a SQL type in lower case, such as \
+                "the column {name:?} has the unknown type {:.80}; use a SQL type in lower case, such as \
                  \"text\", \"bigint not null\" or \"timestamptz[]\"",
                 value.get()
             )

@@ -63,11 +63,11 @@ fn every_column_that_does_not_fit_is_named() {
     let columns = "k real, a bigint, b date, r tsrange";
     let error = delivered(declaration, columns).expect_err("a mismatch");
     for expected in [
-        "k is real",
-        "a is bigint",
-        "b is date",
-        "c is missing",
-        "r is tsrange",
+        r#""k" is real"#,
+        r#""a" is bigint"#,
+        r#""b" is date"#,
+        r#""c" is missing"#,
+        r#""r" is tsrange"#,
     ] {
         assert!(error.contains(expected), "{error}");
     }
@@ -80,7 +80,7 @@ fn each_view_needs_an_entry_of_its_own() {
     assert_eq!(check(["a", "b"]), Ok(()));
     assert_eq!(check(["dev1_a", "dev1_b"]), Ok(()));
     assert!(check(["a", "old_a"]).is_err());
-    let expected = "the sink declares columns for the views b, a, but not for c";
+    let expected = r#"the sink declares columns for the views "b", "a", but not for "c""#;
     assert_eq!(check(["a", "c"]), Err(expected.into()));
 }
 

@@ -31,7 +31,7 @@ impl RequiredColumns {
                 position,
                 is_in_deletes: envelope == Envelope::Diff || view.key.contains(&position),
                 message: format!(
-                    "the column {} is NULL, but the sink declares it not null",
+                    "the column {:?} is NULL, but the sink declares it not null",
                     view.columns[position].name
                 ),
             })

@@ -135,7 +135,7 @@ async fn what_is_missing_extra_or_different_is_told_without_values() {
         1,
         &[
             "error[different]",
-            "different: {\"k\":\"1\"}: different values in v",
+            "different: {\"k\":\"1\"}: different values in \"v\"",
         ],
     );
     assert!(!ended.output.contains("edited"), "{}", ended.output);

@@ -2,6 +2,7 @@
 
 use indicatif::HumanCount;
 use mz_sink_admin::recovery::{RowDifference, ViewReport};
+use mz_sink_message::names::quoted;
 use mz_sink_message::plural::counted;
 use serde_json::json;
 
@@ -67,7 +68,7 @@ fn summary(view: &ViewReport) -> String {
     if !view.not_compared.is_empty() {
         text += &format!(
             "  not compared, because the target does not return them exactly: {}\n",
-            one_line(&view.not_compared.join(", "))
+            one_line(&quoted(&view.not_compared))
         );
     }
     text
@@ -86,7 +87,7 @@ fn line(difference: &RowDifference) -> String {
         line += &format!(" {}", one_line(&key.to_string()));
     }
     if !difference.columns.is_empty() {
-        let names = difference.columns.join(", ");
+        let names = quoted(&difference.columns);
         line += &format!(": different values in {}", one_line(&names));
     }
     line.push('\n');

@@ -30,7 +30,7 @@ async fn an_event_sink_switches_with_a_snapshot_and_keeps_its_keys_and_dead_lett
     shell.expect(&init, 0, "0 errors").await;
     assert!(shell.read(CONFIG).contains("typed_values = true"));
 
-    let warning = "gets at, ids, meta in Materialize's text form";
+    let warning = r#"gets "at", "ids", "meta" in Materialize's text form"#;
     shell
         .expect(&format!("run {sink} --once"), 0, warning)
         .await;

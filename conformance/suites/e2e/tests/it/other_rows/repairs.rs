@@ -143,7 +143,7 @@ async fn a_column_is_compared_if_any_row_of_the_sink_has_it() {
     fixture
         .run(KEEP)
         .await
-        .assert(0, &["beside 100 other rows (not compared: v)"]);
+        .assert(0, &["beside 100 other rows (not compared: \"v\")"]);
 
     fixture.indexes.edit("main", "t", |documents| {
         documents.retain(|id, _| !id.starts_with('-'));

@@ -81,9 +81,9 @@ async fn rows_are_plain_strings_and_hashes_that_verify_reads_back() {
     node.cli(&["SET", "j:a", incomplete]).await.unwrap();
     let verify = redis.spawn("verify", &config).unwrap();
     let report = verify.end(e2e::PATIENCE).await.unwrap();
-    contains(&report.output, "different values in n\n");
-    contains(&report.output, "different values in added\n");
-    contains(&report.output, "different values in f (missing)\n");
+    contains(&report.output, "different values in \"n\"\n");
+    contains(&report.output, "different values in \"added\"\n");
+    contains(&report.output, "different values in \"f (missing)\"\n");
 }
 
 #[tokio::test(flavor = "multi_thread")]

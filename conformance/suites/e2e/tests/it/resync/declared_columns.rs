@@ -84,7 +84,7 @@ async fn other_columns_may_change_but_a_declared_one_stops_the_sink_before_it_wr
         site.start("check").end(PATIENCE).await.unwrap().output,
     ] {
         for expected in [
-            "the column v is missing",
+            "the column \"v\" is missing",
             "total is text, but the sink declares numeric",
         ] {
             assert!(output.contains(expected), "{output}");
@@ -115,7 +115,10 @@ async fn a_possible_null_is_a_warning_and_an_actual_one_a_dead_letter() {
     let (site, store) = start("k int NOT NULL, v text, total int", rows).await;
     for command in ["check", "run --once"] {
         let output = site.command(command, 0).await;
-        assert!(output.contains("the sink declares v not null"), "{output}");
+        assert!(
+            output.contains("the sink declares \"v\" not null"),
+            "{output}"
+        );
     }
     site.sql(&[
         "DELETE FROM data.first WHERE k = 5",

@@ -361,7 +361,7 @@ async fn a_source_that_cannot_be_paired_is_refused() {
     site.recreate("AS SELECT k, v AS mz_kind FROM data.blue")
         .await;
     let output = site.command("run", 1).await;
-    assert!(output.contains("has a column mz_kind"), "{output}");
+    assert!(output.contains("has a column \"mz_kind\""), "{output}");
     site.edit("[source]", "[source]\nenvelope = 'upsert'");
     let output = site.command("run", 2).await;
     assert!(output.contains("has no previous rows"), "{output}");

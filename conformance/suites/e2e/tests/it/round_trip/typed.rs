@@ -183,7 +183,7 @@ async fn a_key_with_array_bounds_is_repaired_or_reported() {
         assert!(output.contains(text), "{output}");
     };
     // Redis stores `jsonb` alike in both forms.
-    expect("check", 0, "gets k in Materialize's text form").await;
+    expect("check", 0, "gets \"k\" in Materialize's text form").await;
     expect("run --typed-values --once", 0, "").await;
     let stored = node.cli(&["GET", ROW]).await.unwrap();
     assert_eq!(node.cli(&["DEL", ROW]).await.unwrap(), "1");

@@ -94,7 +94,7 @@ async fn edited_documents_are_found_and_repaired_beside_a_running_worker() {
     let delete = format!("/{index}/_doc/2?refresh=true");
     search.ask("DELETE", &delete, &json!({})).await.unwrap();
     let found = command(&search, "verify").await;
-    found.assert(1, &["error[different]", "different values in v"]);
+    found.assert(1, &["error[different]", "different values in \"v\""]);
     command(&search, "verify -- --repair --yes")
         .await
         .assert_clean();
@@ -306,5 +306,5 @@ async fn compare_rewritten(search: &Search, setting: &str) {
     search.ask("POST", &update, &edit).await.unwrap().unwrap();
     command(search, "verify")
         .await
-        .assert(1, &["different values in j"]);
+        .assert(1, &["different values in \"j\""]);
 }
