@@ -2,9 +2,9 @@
 //! longer count against the sink's health.
 //!
 //! The worker watches for the keys of its dead letters in the batches that its sink commits, and
-//! records the matches in a file in the sink's state folder. So does a comparison that finds a whole
-//! view in the target, as it does after a repair. A match that is missed or lost only leaves an alert
-//! firing.
+//! records the matches in a file in the sink's state folder. A snapshot settles every row that it does
+//! not reject again, and so does a comparison that finds a whole view in the target. A match that is
+//! missed or lost only leaves an alert firing.
 
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
@@ -111,6 +111,8 @@ struct Rows {
     /// The chunk that the sink has pulled last. It is scanned only after the sink has had the
     /// chance to reject its rows, because it may also hold their later changes.
     unscanned: Option<(u64, Arc<Chunk>)>,
+    /// The views that the current batch replaces, each with the frontier that was committed before.
+    snapshots: BTreeMap<String, Frontier>,
     views: Vec<View>,
 }
 
@@ -139,8 +141,27 @@ impl Rows {
         }
     }
 
-    /// Ends a write. Returns whether it has delivered any rejected row.
-    fn finish(&mut self, has_succeeded: bool) -> bool {
+    fn begin(&mut self, info: &BatchInfo) {
+        let views = (info.snapshot_of.iter()).filter_map(|view| self.views.get(*view as usize));
+        (self.snapshots)
+            .extend(views.filter_map(|view| Some((view.name.clone(), info.committed?))));
+    }
+
+    /// Settles the rows of the batch's snapshots that no uncommitted write has rejected: each of them
+    /// is either delivered or has left its view.
+    fn commit_snapshots(&mut self) {
+        for (view, committed) in std::mem::take(&mut self.snapshots) {
+            let is_settled = |row: &RowKey, (_, time): &mut (String, Timestamp)| {
+                row.0 == view && *time < committed
+            };
+            let settled = self.rejected.extract_if(is_settled);
+            (self.deliveries).extend(settled.map(|(_, (key, _))| (key, committed)));
+        }
+    }
+
+    /// Ends a write, which `commits` unless it is a piece. Returns whether it has delivered any
+    /// rejected row.
+    fn finish(&mut self, has_succeeded: bool, commits: bool) -> bool {
         self.scan(None);
         let (written, before) = (std::mem::take(&mut self.written), self.rejected.len());
         let acknowledged = std::mem::take(&mut self.acknowledged);
@@ -151,6 +172,11 @@ impl Rows {
             {
                 self.deliveries.insert(key, time);
             }
+        }
+        if !has_succeeded {
+            self.snapshots.clear();
+        } else if commits {
+            self.commit_snapshots();
         }
         self.rejected.len() < before
     }
@@ -215,19 +241,21 @@ pub(crate) struct Tracked<S>(pub(crate) S, pub(crate) Option<Arc<DeliveryTracker
 // Tokio reports a panic of the blocking tasks here, and no write depends on their results.
 impl<S: Sink> Tracked<S> {
     async fn watch(&mut self, rows: Box<dyn BatchRows>) -> Box<dyn BatchRows> {
-        let Some(tracker) = self.1.clone().filter(|_| rows.info().rows > 0) else {
+        let has_effects = rows.info().rows > 0 || !rows.info().snapshot_of.is_empty();
+        let Some(tracker) = self.1.clone().filter(|_| has_effects) else {
             return rows;
         };
         let (epoch, loader) = (rows.info().epoch, tracker.clone());
         if tracker.rows().epoch != Some(epoch) {
             let _ = tokio::task::spawn_blocking(move || loader.load(epoch)).await;
         }
+        tracker.rows().begin(rows.info());
         Box::new(TrackedRows(rows, tracker))
     }
 
-    async fn finish(&mut self, has_succeeded: bool) {
+    async fn finish(&mut self, has_succeeded: bool, commits: bool) {
         if let Some(tracker) = self.1.clone()
-            && tracker.rows().finish(has_succeeded)
+            && tracker.rows().finish(has_succeeded, commits)
         {
             let _ = tokio::task::spawn_blocking(move || tracker.store()).await;
         }
@@ -251,7 +279,7 @@ impl<S: Sink> Sink for Tracked<S> {
     ) -> Result<(), SinkError> {
         let rows = self.watch(rows).await;
         let result = self.0.write(rows, expected, next).await;
-        self.finish(result.is_ok()).await;
+        self.finish(result.is_ok(), true).await;
         result
     }
 
@@ -263,7 +291,7 @@ impl<S: Sink> Sink for Tracked<S> {
     ) -> Result<(), SinkError> {
         let rows = self.watch(rows).await;
         let result = self.0.write_piece(rows, expected, next).await;
-        self.finish(result.is_ok()).await;
+        self.finish(result.is_ok(), false).await;
         result
     }
 
