@@ -163,7 +163,6 @@ pub struct DeadLetterSummary {
     #[serde(skip_serializing_if = "String::is_empty")]
     pub key: String,
     /// The row's key by column, if it is known. Only for callers who may discard dead letters.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub row_key: Option<BTreeMap<String, Option<String>>>,
     /// The category of the rejection.
     pub category: String,

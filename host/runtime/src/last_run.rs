@@ -24,6 +24,8 @@ use crate::state::{address, failure_file};
 /// A process that has not touched its record for this long counts as unresponsive.
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(5);
 
+const HEARTBEAT_POLL: Duration = Duration::from_millis(50);
+
 /// How a run ended.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -69,6 +71,9 @@ pub struct LastRun {
     /// The time since the record was last touched.
     #[serde(skip)]
     pub age: Duration,
+    /// When the record was last touched.
+    #[serde(skip)]
+    pub touched_at: u64,
     /// Identifies the run. It is random, because two runs can start in the same millisecond.
     id: u64,
     /// A digest of the checkpoint's location and the Materialize URL.
@@ -129,9 +134,12 @@ impl LastRun {
     fn read(path: PathBuf) -> Option<Self> {
         let read_once = || {
             let file = File::open(&path).ok()?;
+            let touched = file.metadata().ok()?.modified().ok()?;
+            let since_epoch = touched.duration_since(SystemTime::UNIX_EPOCH);
             Some(Self {
+                touched_at: since_epoch.unwrap_or_default().as_millis() as u64,
                 is_alive: matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock)),
-                age: (file.metadata().ok()?.modified().ok()?.elapsed()).unwrap_or_default(),
+                age: touched.elapsed().unwrap_or_default(),
                 path: path.clone(),
                 ..serde_json::from_reader(BufReader::new(&file)).ok()?
             })
@@ -155,6 +163,24 @@ impl LastRun {
             None if self.has_heartbeat && self.age >= HEARTBEAT_TIMEOUT => Process::Unresponsive,
             None => Process::Unknown,
         }
+    }
+
+    /// Reads the record again once its process has touched it, has ended, or counts as unresponsive.
+    pub async fn after_next_heartbeat(self) -> Self {
+        let mut run = Self::read(self.path.clone()).unwrap_or(self);
+        // The age of a record stays zero if the clock was set back.
+        let deadline = tokio::time::Instant::now() + HEARTBEAT_TIMEOUT + HEARTBEAT_POLL;
+        while run.has_heartbeat
+            && run.process() == Process::Unknown
+            && tokio::time::Instant::now() < deadline
+        {
+            tokio::time::sleep(HEARTBEAT_POLL).await;
+            match Self::read(run.path.clone()) {
+                Some(next) if next.touched_at == run.touched_at => run = next,
+                next => return next.unwrap_or(run),
+            }
+        }
+        run
     }
 
     /// Reads the last failure of the sink that this run belongs to.

@@ -20,7 +20,7 @@ pub struct AdminServer {
     tokens: Vec<Token>,
     deployments: Arc<SinkOperations>,
     _listening: Vec<Listening>,
-    _monitor: Monitor,
+    monitor: Monitor,
 }
 
 impl Drop for AdminServer {
@@ -43,11 +43,17 @@ impl AdminServer {
         access.set(tokens.clone());
         Ok(Self {
             _listening: admin::listen(settings, access.clone(), log, &deployments).await?,
-            _monitor: Monitor::start(&deployments),
+            monitor: Monitor::start(&deployments),
             access,
             tokens,
             deployments,
         })
+    }
+
+    /// Records the runs of sinks that have just started. Without a record, a process that is killed
+    /// after its first commit would pass for a worker on another machine.
+    pub(crate) fn record_runs(&self) {
+        self.monitor.wake();
     }
 
     /// Updates sinks and tokens from a listing. Returns the errors of unusable tokens.

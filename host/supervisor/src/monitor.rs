@@ -6,7 +6,7 @@
 //! process is frozen or gone.
 
 use std::collections::BTreeMap;
-use std::sync::mpsc::{self, RecvTimeoutError};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
@@ -37,31 +37,41 @@ const COST_FACTOR: u32 = 20;
 
 /// The thread that monitors the sinks of a process. Dropping it records that they have stopped.
 pub(crate) struct Monitor {
-    stop: mpsc::Sender<()>,
+    is_stopped: Arc<AtomicBool>,
     thread: Option<std::thread::JoinHandle<()>>,
 }
 
 impl Monitor {
     /// Starts the thread. Must be called inside a runtime.
     pub(crate) fn start(operations: &Arc<SinkOperations>) -> Self {
-        let (stop, stopped) = mpsc::channel();
-        let (operations, runtime) = (Arc::downgrade(operations), Handle::current());
+        let is_stopped = Arc::<AtomicBool>::default();
+        let (watched, stopped) = (Arc::downgrade(operations), is_stopped.clone());
+        let runtime = Handle::current();
         let thread = std::thread::spawn(move || {
             let _runtime = runtime.enter();
             let mut sinks = Sinks::default();
-            while stopped.recv_timeout(TICK) == Err(RecvTimeoutError::Timeout) {
-                sinks.tick(&operations);
+            while !stopped.load(Relaxed) {
+                sinks.tick(&watched);
+                std::thread::park_timeout(TICK);
             }
         });
         let thread = Some(thread);
-        Self { stop, thread }
+        Self { is_stopped, thread }
+    }
+
+    /// Looks at the sinks now, instead of at the next tick.
+    pub(crate) fn wake(&self) {
+        if let Some(thread) = &self.thread {
+            thread.thread().unpark();
+        }
     }
 }
 
 impl Drop for Monitor {
     fn drop(&mut self) {
-        // Both calls fail only after a panic of the thread, which was reported already.
-        let _ = self.stop.send(());
+        self.is_stopped.store(true, Relaxed);
+        self.wake();
+        // This fails only after a panic of the thread, which was reported already.
         let _ = self.thread.take().map(std::thread::JoinHandle::join);
     }
 }

@@ -237,6 +237,7 @@ impl Reconciler {
                 }
             }
         }
+        self.admin.record_runs();
         let handles = &self.handles;
         self.fleet.retain(|name| {
             let name = crate::names::sink_name(name);

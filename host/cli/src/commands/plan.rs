@@ -105,9 +105,7 @@ fn compare(arguments: &Arguments, now: &Listing, from: &Path) -> Result<(), Fail
             .filter(|effects| !effects.is_empty());
         if arguments.json {
             let mut line = change.json(name);
-            if let Some(effects) = effects {
-                line["effects"] = json!(effects);
-            }
+            line["effects"] = json!(effects);
             text.push_str(&format!("{line}\n"));
         } else {
             text.push_str(&change.text(name));

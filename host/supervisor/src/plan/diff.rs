@@ -109,12 +109,11 @@ impl Change {
         }
     }
 
-    /// Formats the change as JSON.
+    /// Formats the change as JSON. The details of an added or removed sink are `null`.
     pub fn json(&self, name: &SinkName) -> Value {
-        let sink = name.to_string();
-        match self {
-            Self::Added => json!({ "sink": sink, "change": "added" }),
-            Self::Removed => json!({ "sink": sink, "change": "removed" }),
+        let (change, component, tenant, settings) = match self {
+            Self::Added => ("added", None, None, None),
+            Self::Removed => ("removed", None, None, None),
             Self::Changed {
                 settings,
                 component,
@@ -124,14 +123,15 @@ impl Change {
                     .iter()
                     .map(|(name, from, to)| json!({ "name": name, "from": from, "to": to }))
                     .collect();
-                json!({
-                    "sink": sink,
-                    "change": "changed",
-                    "component": component,
-                    "tenant": tenant,
-                    "settings": settings,
-                })
+                ("changed", Some(component), Some(tenant), Some(settings))
             }
-        }
+        };
+        json!({
+            "sink": name.to_string(),
+            "change": change,
+            "component": component,
+            "tenant": tenant,
+            "settings": settings,
+        })
     }
 }

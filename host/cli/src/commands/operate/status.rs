@@ -2,6 +2,8 @@
 
 mod details;
 mod headline;
+mod json;
+mod process;
 
 use std::time::Duration;
 
@@ -10,7 +12,8 @@ use mz_sink_message::Audience;
 use mz_sink_runtime::last_run::LastRun;
 use mz_sink_runtime::route::Route;
 use mz_sink_runtime::{ComponentPlace, Config, Deployment, Failure};
-use serde_json::{Value, json};
+use serde::Deserialize as _;
+use serde_json::json;
 
 use super::stale::{self, StaleCheck};
 use super::{last_failure, table, time, verification};
@@ -25,6 +28,7 @@ use crate::reader;
 use crate::telemetry::{self, LogFormat};
 use details::Details;
 use headline::{Headline, Sources};
+use json::{ReadError, StatusJson};
 
 /// If the target or Materialize takes longer than this, the local facts are printed first.
 const SLOW_READ: Duration = Duration::from_secs(3);
@@ -131,17 +135,17 @@ fn show(arguments: &Arguments) -> Result<(), Failure> {
         }
         // Opening the sink would log in, which can revoke the worker's token.
         let socket = config.admin.socket.clone();
-        if arguments.check
-            && !arguments.json
-            && let Some(worker) = block_on(async {
-                Ok(remote::worker_report(&run.sink_id, &run.route.target, socket).await)
-            })?
-        {
-            let audience = reader::audience();
-            let headline = Sources::new(Some(&worker), None, arguments.max_lag).headline(&audience);
-            let rows = table(&worker_rows(&worker, &audience));
-            output::print(&(headline.text(&run.route, &audience) + &rows))?;
-            return arguments.exit(&headline);
+        if arguments.check && !arguments.json {
+            let observed =
+                process::observe(&run.sink_id, &run.route.target, socket, Some(run.clone()));
+            if let (Some(worker), _) = block_on(async { Ok(observed.await) })? {
+                let audience = reader::audience();
+                let headline =
+                    Sources::new(Some(&worker), None, arguments.max_lag).headline(&audience);
+                let rows = table(&worker_rows(&worker, &audience));
+                output::print(&(headline.text(&run.route, &audience) + &rows))?;
+                return arguments.exit(&headline);
+            }
         }
     }
     block_on(on_this_machine(&component, config, arguments))
@@ -170,11 +174,10 @@ async fn on_this_machine(
             .as_ref()
             .filter(|run| run.is_alive && run.epoch.is_some());
         let route = alive.map_or(&configured, |run| &run.route).clone();
-        let worker =
-            remote::worker_report(sink_id, &route.target, config.admin.socket.clone()).await;
+        let socket = config.admin.socket.clone();
+        let (worker, last_run) = process::observe(sink_id, &route.target, socket, last_run).await;
         let worker = worker.as_ref();
-        // Waiting for a frozen process has taken long enough for its heartbeat to show it.
-        let mut facts = Sources::new(worker, LastRun::of(&config), arguments.max_lag);
+        let mut facts = Sources::new(worker, last_run, arguments.max_lag);
         let mut reading = Box::pin(Details::read(
             &deployment,
             worker,
@@ -254,7 +257,7 @@ async fn print_local_facts(
     error: &Failure,
     arguments: &Arguments,
 ) -> Result<Headline, Failure> {
-    let worker = remote::worker_report(sink_id, &route.target, None).await;
+    let (worker, last_run) = process::observe(sink_id, &route.target, None, last_run).await;
     let mut facts = Sources::new(worker.as_ref(), last_run, arguments.max_lag);
     facts.unreadable = (error.code() != "unknown-sink").then(|| error.message().clone());
     let (headline, details) = (
@@ -266,12 +269,20 @@ async fn print_local_facts(
 }
 
 /// The JSON fields and the table if `error` has kept the checkpoint from being read.
-fn local_details(sink_id: &str, worker: Option<&WorkerReport>, error: &Failure) -> (Value, String) {
-    let fields = json!({
-        "sink_id": sink_id,
-        "worker": worker.map(|report| &report.status),
-        "error": { "code": error.code(), "text": error.text() },
-    });
+fn local_details<'a>(
+    sink_id: &'a str,
+    worker: Option<&'a WorkerReport>,
+    error: &Failure,
+) -> (StatusJson<'a>, String) {
+    let fields = StatusJson {
+        sink_id,
+        worker: worker.map(|report| &report.status),
+        error: Some(ReadError {
+            code: error.code().into(),
+            text: error.text().into(),
+        }),
+        ..StatusJson::default()
+    };
     let mut rows = worker.map_or_else(Vec::new, |report| worker_rows(report, &reader::audience()));
     rows.push(("sink id", one_line(sink_id)));
     (fields, table(&rows))
@@ -280,15 +291,18 @@ fn local_details(sink_id: &str, worker: Option<&WorkerReport>, error: &Failure) 
 fn print(
     headline: &Headline,
     route: &Route,
-    (mut fields, rows): (Value, String),
+    (fields, rows): (StatusJson<'_>, String),
     audience: &Audience,
     arguments: &Arguments,
 ) -> Result<(), Failure> {
     if !arguments.json {
         return output::print(&(headline.text(route, audience) + &rows));
     }
-    fields["summary"] = headline.json(route);
-    fields["health"] = json!(headline.health);
+    let fields = json!(StatusJson {
+        summary: headline.json(route),
+        health: Some(&headline.health),
+        ..fields
+    });
     output::print(&output::json(&format!("{fields}\n")))
 }
 
@@ -308,17 +322,20 @@ fn on_server(sink: &remote::ServedSink, arguments: &Arguments) -> Result<(), Fai
         let verified = report.last_verification(&audience);
         // A sink whose files are refused has a status, but its dead letters cannot be located.
         let letters = sink.dead_letters().map(|letters| letters.len());
-        let fields = json!({
-            "sink_id": worker.sink_id,
-            "frontier": worker.frontier.map(|frontier| frontier.to_string()),
-            "lag_ms": worker.lag_ms,
-            "history_left_ms": worker.history_left_ms,
-            "epoch": worker.epoch,
-            "dead_letters": letters.as_ref().ok(),
-            "stale": stale,
-            "last_verification": verified,
-            "worker": worker,
-        });
+        let fields = StatusJson {
+            sink_id: &worker.sink_id,
+            frontier: worker.frontier.map(|frontier| frontier.to_string()),
+            lag_ms: worker.lag_ms,
+            history_left_ms: worker.history_left_ms,
+            last_gap: Option::deserialize(&report.fields["last_gap"]).unwrap_or_default(),
+            epoch: worker.epoch,
+            dead_letters: letters.as_ref().ok().copied(),
+            is_view_missing: Some(report.evidence.facts.lacks_view),
+            stale: stale.clone(),
+            last_verification: verified.clone(),
+            worker: Some(worker),
+            ..StatusJson::default()
+        };
         let mut rows = Vec::from_iter(worker.lag_ms.map(|ms| ("behind by", span(ms))));
         rows.extend(stale::row(stale));
         rows.extend(verification::row(verified.as_ref()));

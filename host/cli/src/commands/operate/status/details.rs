@@ -16,9 +16,10 @@ use mz_sink_protocol::types::CLOSED;
 use mz_sink_runtime::deployment::DeployedSink;
 use mz_sink_runtime::ledger::SinkLedger;
 use mz_sink_runtime::{Deployment, Failure, check, checkpoint_ops, dead_letters};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::headline::Position;
+use super::json::{StatusJson, UnfinishedBatch, ViewJson};
 use super::worker_rows;
 use crate::commands::operate::locations::Locations;
 use crate::commands::operate::stale::{self, StaleCheck};
@@ -309,33 +310,40 @@ impl<'a> Details<'a> {
         }
     }
 
-    pub(super) fn json(&self) -> Value {
+    pub(super) fn json(&self) -> StatusJson<'_> {
         let found = self.found.as_ref();
-        json!({
-            "sink_id": self.sink_id,
-            "frontier": found.and_then(|f| f.frontier).map(|frontier| frontier.to_string()),
-            "lag_ms": self.position.lag.map(|lag| lag.as_millis() as u64),
-            "history_margin_ms": self.margin_ms.map(|ms| ms.clamp(i64::MIN.into(), i64::MAX.into()) as i64),
-            "history_left_ms": self.history_left_ms.and_then(|ms| i64::try_from(ms).ok()),
-            "unfinished_batch": self.delivered.map(|(delivered, rows)| json!({ "delivered": delivered, "rows": rows })),
-            "last_gap": found.and_then(Gap::last),
-            "epoch": found.map(|f| f.epoch),
-            "generation": found.map(|f| f.generation),
-            "component": found.map(|f| &f.component),
-            "is_given_component": self.is_same_component,
-            "held_by_command": found.is_some_and(Checkpoint::is_held),
-            "views": found.map(|f| f.views.iter().map(|view| json!({
-                "name": view.name,
-                "object": view.object,
-                "needs_snapshot": view.needs_snapshot,
-            })).collect::<Vec<_>>()),
-            "rows": (!self.rows.is_empty()).then(|| self.rows.iter().cloned().collect::<std::collections::BTreeMap<_, _>>()),
-            "dead_letters": self.letters.as_ref().map(Vec::len),
-            "is_view_missing": self.lacks_view,
-            "stale": self.stale,
-            "last_verification": self.last_verification(),
-            "state": self.state,
-            "worker": self.worker.map(|report| &report.status),
-        })
+        let views = found.map(|found| {
+            let views = found.views.iter().map(|view| ViewJson {
+                name: &view.name,
+                object: &view.object,
+                needs_snapshot: view.needs_snapshot,
+            });
+            views.collect()
+        });
+        let clamped = |ms: i128| ms.clamp(i64::MIN.into(), i64::MAX.into()) as i64;
+        StatusJson {
+            sink_id: &self.sink_id,
+            frontier: found.and_then(|found| Some(found.frontier?.to_string())),
+            lag_ms: self.position.lag.map(|lag| lag.as_millis() as u64),
+            history_margin_ms: self.margin_ms.map(clamped),
+            history_left_ms: self.history_left_ms.and_then(|ms| i64::try_from(ms).ok()),
+            unfinished_batch: (self.delivered)
+                .map(|(delivered, rows)| UnfinishedBatch { delivered, rows }),
+            last_gap: found.and_then(Gap::last),
+            epoch: found.map(|found| found.epoch),
+            generation: found.map(|found| found.generation),
+            component: found.map(|found| &*found.component),
+            is_given_component: Some(self.is_same_component),
+            held_by_command: Some(found.is_some_and(Checkpoint::is_held)),
+            views,
+            rows: (!self.rows.is_empty()).then(|| self.rows.iter().cloned().collect()),
+            dead_letters: self.letters.as_ref().map(Vec::len),
+            is_view_missing: Some(self.lacks_view),
+            stale: self.stale.clone(),
+            last_verification: self.last_verification(),
+            state: Some(&self.state),
+            worker: self.worker.map(|report| &report.status),
+            ..StatusJson::default()
+        }
     }
 }

@@ -228,8 +228,14 @@ impl<'a> Sources<'a> {
     }
 }
 
+/// The last time at which the run can have committed.
 fn last_seen(run: &LastRun) -> u64 {
-    run.end.as_ref().map_or(run.started_at, |(time, _)| *time)
+    match &run.end {
+        Some((time, _)) => *time,
+        // A standby's heartbeat says nothing about who has committed meanwhile.
+        None if mz_sink_supervisor::published(run).is_standby => run.started_at,
+        None => run.started_at.max(run.touched_at),
+    }
 }
 
 impl Headline {

@@ -79,3 +79,18 @@ fn the_last_run_counts_until_a_later_worker_commits() {
         expect(facts, start, reason, is_healthy);
     }
 }
+
+#[test]
+fn a_process_that_is_killed_before_it_records_its_claim_has_no_successor() {
+    let mut run = LastRun::default();
+    (run.started_at, run.touched_at) = (NOW - 100_000, NOW - 2_000);
+    let mut facts = Sources::new(None, Some(run), Duration::from_secs(60));
+    facts.position = Some(Position {
+        epoch: Some(1),
+        frontier: Some(NOW - 1_500),
+        lag: Some(Duration::from_secs(1)),
+        idle_interval: Duration::from_secs(10),
+        ..Position::default()
+    });
+    expect(facts, "failed", "killed", false);
+}
