@@ -23,6 +23,17 @@ pub fn confirm(question: &str, is_sure: bool) -> Result<bool, Failure> {
     Ok(matches!(response.as_deref(), Some("y" | "Y" | "yes")))
 }
 
+/// As [`confirm`], but a refusal is an error that says `consequence`, so that a script stops there.
+///
+/// # Errors
+/// Returns an error unless the user agrees.
+pub fn require(question: &str, is_sure: bool, consequence: &str) -> Result<(), Failure> {
+    if confirm(question, is_sure)? {
+        return Ok(());
+    }
+    Err(Failure::failed("declined", consequence))
+}
+
 /// Reads one line. Returns `None` if it is empty, or without asking if there is no terminal.
 ///
 /// # Errors

@@ -2,6 +2,7 @@
 
 use std::io::{BufRead as _, BufReader, IsTerminal as _};
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use clap::Args;
@@ -12,7 +13,7 @@ use mz_sink_protocol::session::SessionError;
 use mz_sink_runtime::Failure;
 use tokio::sync::mpsc;
 
-use crate::commands::confirm::confirm;
+use crate::commands::confirm::require;
 use crate::commands::emulated;
 use crate::commands::phase::Phase;
 use crate::commands::runtime::block_on;
@@ -60,12 +61,16 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
     block_on(interact(component, &emulation, arguments.yes))
 }
 
+/// Whether a statement or the sink has failed, or the sink could not start. That fails a script.
+static HAS_FAILED: AtomicBool = AtomicBool::new(false);
+
 async fn interact(
     component: ComponentPlace,
     emulation: &Emulation,
     is_sure: bool,
 ) -> Result<(), Failure> {
     let on_failure = |error: Failure| {
+        HAS_FAILED.store(true, Relaxed);
         output::tell(&format!(
             "the sink stopped: {} ({})",
             error.text(),
@@ -79,8 +84,8 @@ async fn interact(
     // A script's standard input holds its statements, and it has chosen its configuration.
     let is_sure = is_sure || !std::io::stdin().is_terminal();
     let question = "send your test rows to the REAL server? This cannot be undone.";
-    if session.sends_real_events() && !confirm(question, is_sure)? {
-        return output::print("nothing was sent\n");
+    if session.sends_real_events() {
+        require(question, is_sure, "nothing was sent")?;
     }
     let mut interrupted = signals::watch(CLEAN_UP)?;
     let result = tokio::select! {
@@ -91,10 +96,14 @@ async fn interact(
         output::print("The data written by this session remains in the target.\n")?;
     }
     result?;
-    if session.emulated_rows().is_empty() {
-        return Ok(());
+    if !session.emulated_rows().is_empty() {
+        output::print(&session.rows().await?)?;
     }
-    output::print(&session.rows().await?)
+    if HAS_FAILED.load(Relaxed) && !std::io::stdin().is_terminal() {
+        let problem = "a statement of the script or the sink has failed";
+        return Err(Failure::failed("script", problem).advise("see above"));
+    }
+    Ok(())
 }
 
 async fn execute_input(session: &mut DevSession) -> Result<(), Failure> {
@@ -130,12 +139,16 @@ async fn execute_input(session: &mut DevSession) -> Result<(), Failure> {
             }
             statement => match session.materialize().query(statement).await {
                 Ok(table) => shown(&table),
-                Err(error) => format!("error: {}\n", one_line(&error.to_string())),
+                Err(error) => {
+                    HAS_FAILED.store(true, Relaxed);
+                    format!("error: {}\n", one_line(&error.to_string()))
+                }
             },
         };
         output::print(&response)?;
     }
     session.settle().await;
+    HAS_FAILED.fetch_or(reported.is_some(), Relaxed);
     Ok(())
 }
 

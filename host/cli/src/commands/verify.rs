@@ -53,7 +53,7 @@ pub struct Arguments {
     /// Skip the confirmation prompt.
     #[arg(long, short)]
     yes: bool,
-    /// Print one JSON object.
+    /// Print one JSON object for each comparison. A repair is followed by a second one.
     #[arg(long)]
     json: bool,
     /// Memory for rows. Rows that do not fit are spilled to `buffer.dir`.
@@ -114,17 +114,32 @@ async fn verify_and_repair(target: &mut Target, arguments: &Arguments) -> Result
         return Err(failure
             .advise("check for other writers and duplicate keys, and use --repair to correct it"));
     }
-    repair::repair(target, &views, arguments).await?;
+    let is_complete = repair::repair(target, &views, arguments).await?;
+    let rejected = |views: &[ViewReport]| views.iter().map(|view| view.rejected).sum::<u64>();
+    let rejected_before = rejected(&views);
     // The target can have rows that no write replaces, for example without a key.
     let views = verify(target, arguments).await?;
-    if is_right(&views) {
-        return output::print(if views.iter().any(|view| view.rejected > 0) {
-            "the target now matches except for dead letters\n"
-        } else {
-            "the target now matches\n"
-        });
+    if arguments.json || !is_right(&views) {
+        print(&views, arguments)?;
     }
-    print(&views, arguments)?;
+    if is_right(&views) {
+        // A comparison excuses a row that the repair has made a dead letter, and a sample can miss it.
+        if !is_complete && (rejected(&views) > rejected_before || arguments.sample < 100.0) {
+            let failure = Failure::failed("different", "some rows could not be repaired");
+            return Err(target.advise(failure.advise_with(
+                "{} shows those that the target has refused",
+                [short_command("dlq list")],
+            )));
+        }
+        return say(
+            if rejected(&views) > 0 {
+                "the target now matches except for dead letters"
+            } else {
+                "the target now matches"
+            },
+            arguments,
+        );
+    }
     let failure = Failure::failed("different", "the target still differs from its view");
     let failure = if views
         .iter()
@@ -135,6 +150,15 @@ async fn verify_and_repair(target: &mut Target, arguments: &Arguments) -> Result
         failure.advise_with("use {} to rewrite all rows", [short_command("resnapshot")])
     };
     Err(target.advise(failure))
+}
+
+/// Prints a line for people, which must not end up among JSON.
+fn say(line: &str, arguments: &Arguments) -> Result<(), Failure> {
+    if arguments.json {
+        output::tell(line);
+        return Ok(());
+    }
+    output::print(&format!("{line}\n"))
 }
 
 fn is_right(views: &[ViewReport]) -> bool {

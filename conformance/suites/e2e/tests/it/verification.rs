@@ -282,7 +282,9 @@ async fn a_row_that_is_rejected_in_a_repair_becomes_a_dead_letter() {
     first.assert(0, &["1 in this run"]);
     ended(world, "dlq discard --all --yes").await.assert_clean();
     let repaired = ended(world, &format!("verify --repair --yes {limit}")).await;
-    repaired.assert(0, &["1 is missing", "now matches except for dead letters"]);
+    repaired.assert(1, &["1 is missing", "1 row not repaired", "dlq list"]);
+    let listed = ended(world, "dlq list").await;
+    listed.assert(0, &["1 dead letter"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

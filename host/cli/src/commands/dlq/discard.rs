@@ -4,7 +4,7 @@ use mz_sink_runtime::Failure;
 use mz_sink_runtime::dead_letters::counted;
 
 use super::{Chosen, NONE, SinkArguments};
-use crate::commands::confirm::confirm;
+use crate::commands::confirm::require;
 use crate::commands::runtime::block_on;
 use crate::commands::target::Intent;
 use crate::output;
@@ -40,9 +40,7 @@ pub fn run(mut arguments: Arguments) -> Result<(), Failure> {
             return output::print(NONE);
         }
         let question = format!("discard {} permanently?", counted(count));
-        if !confirm(&question, arguments.yes)? {
-            return output::print("nothing was discarded\n");
-        }
+        require(&question, arguments.yes, "nothing was discarded")?;
         for ids in requests {
             let message = output::one_line(&target.discard(ids).await?);
             output::print(&format!("{message}\n"))?;

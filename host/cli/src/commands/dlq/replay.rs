@@ -9,7 +9,7 @@ use mz_sink_runtime::dead_letters::counted;
 
 use super::{Chosen, NONE, SinkArguments};
 use crate::commands::catch_up;
-use crate::commands::confirm::confirm;
+use crate::commands::confirm::require;
 use crate::commands::runtime::block_on;
 use crate::commands::target::{Intent, Target};
 use crate::output;
@@ -57,9 +57,7 @@ pub fn run(mut arguments: Arguments) -> Result<(), Failure> {
             ))?;
         }
         let question = format!("write {} to the target?", counted(count));
-        if !confirm(&question, is_unprompted)? {
-            return output::print("nothing was written\n");
-        }
+        require(&question, is_unprompted, "nothing was written")?;
         let mut is_complete = true;
         for ids in requests {
             let mut report = replay(&mut target, ids, dry_run, arguments.yes).await?;

@@ -10,12 +10,12 @@ use mz_sink_runtime::{Deployment, Failure, checkpoint_ops};
 
 use super::{table, time, with_sink};
 use crate::commands::chosen::{ChosenSink, NamedSink};
-use crate::commands::confirm::confirm;
+use crate::commands::confirm::require;
 use crate::commands::target::Intent;
 use crate::output::{self, one_line};
 use crate::telemetry::{self, LogFormat};
 
-const UNCHANGED: &str = "nothing was changed\n";
+const UNCHANGED: &str = "nothing was changed";
 
 /// Arguments of `checkpoint`.
 #[derive(clap::Args)]
@@ -194,9 +194,7 @@ async fn import(
 ) -> Result<String, Failure> {
     let question = "resume from this checkpoint? The sink redelivers the changes since then, and \
                     the target is consistent again once it has caught up.";
-    if !confirm(question, is_sure)? {
-        return Ok(UNCHANGED.into());
-    }
+    require(question, is_sure, UNCHANGED)?;
     let contents = match deployment.inspection.guarantee {
         Guarantee::AtLeastOnce => TargetContents::Events,
         _ if rows_copied => TargetContents::CopiedRows,
@@ -226,9 +224,7 @@ async fn import(
 async fn accept_component(deployment: &Deployment, is_sure: bool) -> Result<String, Failure> {
     let name = &deployment.inspection.name;
     let question = format!("does {name:?} store its rows exactly as the previous component did?");
-    if !confirm(&question, is_sure)? {
-        return Ok(UNCHANGED.into());
-    }
+    require(&question, is_sure, UNCHANGED)?;
     checkpoint_ops::accept_component(deployment).await?;
     Ok(format!(
         "{name:?} resumes from the checkpoint when the sink is started or restarted\n"
@@ -236,12 +232,11 @@ async fn accept_component(deployment: &Deployment, is_sure: bool) -> Result<Stri
 }
 
 async fn accept_endpoint(deployment: &Deployment, is_sure: bool) -> Result<String, Failure> {
-    if !confirm(
+    require(
         "does each endpoint serve the model that computed the stored vectors?",
         is_sure,
-    )? {
-        return Ok(UNCHANGED.into());
-    }
+        UNCHANGED,
+    )?;
     checkpoint_ops::accept_endpoint(deployment).await?;
     Ok("the configured endpoints are accepted, and the stored vectors are kept\n".into())
 }
@@ -250,9 +245,7 @@ async fn reset(deployment: &Deployment, is_sure: bool) -> Result<String, Failure
     let about = checkpoint_ops::snapshot_effect(deployment);
     let question =
         format!("discard the sink's progress? It restarts with a snapshot of every view. {about}");
-    if !confirm(&question, is_sure)? {
-        return Ok(UNCHANGED.into());
-    }
+    require(&question, is_sure, UNCHANGED)?;
     let (sink_id, digest) = (&deployment.config.sink_id, &deployment.inspection.digest);
     let decide = |stored: Option<&str>, views| {
         let operator = checkpoint_ops::operator();

@@ -3,7 +3,7 @@
 use mz_sink_runtime::Failure;
 
 use crate::commands::chosen::ChosenSink;
-use crate::commands::confirm::confirm;
+use crate::commands::confirm::require;
 use crate::commands::remote;
 use crate::commands::runtime::block_on;
 use crate::commands::target::{Intent, Target};
@@ -62,9 +62,11 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
                 (format!("{what} of {name}?"), format!("{name}: "))
             }
         };
-        if !confirm(&format!("take a new snapshot of {question}"), arguments.yes)? {
-            return output::print("nothing was changed\n");
-        }
+        require(
+            &format!("take a new snapshot of {question}"),
+            arguments.yes,
+            "nothing was changed",
+        )?;
         let summary = if arguments.accept_environment {
             target.accept_environment().await?
         } else {

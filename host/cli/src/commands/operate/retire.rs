@@ -9,7 +9,7 @@ use mz_sink_runtime::{Config, Deployment, Failure, checkpoint_ops, dead_letters,
 
 use super::with_sink;
 use crate::commands::chosen::ChosenSink;
-use crate::commands::confirm::confirm;
+use crate::commands::confirm::require;
 use crate::commands::target::Intent;
 use crate::output::{self, one_line};
 use crate::telemetry::{self, LogFormat};
@@ -128,9 +128,7 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
             "the following belongs to the sink:\n{}",
             list.concat()
         ))?;
-        if !confirm("remove all of it?", arguments.yes)? {
-            return output::print("nothing was removed\n");
-        }
+        require("remove all of it?", arguments.yes, "nothing was removed")?;
         if is_in_target {
             remove(&deployment, keep_data).await?;
         }

@@ -57,7 +57,7 @@ pub fn run(arguments: &Arguments, action: &'static str) -> Result<(), Failure> {
     let done = block_on(async {
         let done = ask(place, &sink, action).await?;
         if action == "pause" {
-            await_pause(place, &sink).await;
+            await_pause(place, &sink).await?;
         }
         Ok(done)
     })?;
@@ -100,7 +100,7 @@ fn prefers_local(place: &ProcessArguments, sink: &str, action: &str) -> Result<b
 }
 
 /// Waits for the worker to stop, because the next command may need its dead-letter file.
-async fn await_pause(place: &ProcessArguments, sink: &str) {
+async fn await_pause(place: &ProcessArguments, sink: &str) -> Result<(), Failure> {
     let stopped = async {
         while let Ok(found) = place.find(sink).await
             && found
@@ -110,8 +110,15 @@ async fn await_pause(place: &ProcessArguments, sink: &str) {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
-    // The pause was accepted, so it takes effect even after this.
-    let _ = tokio::time::timeout(PAUSE_WAIT, stopped).await;
+    tokio::time::timeout(PAUSE_WAIT, stopped)
+        .await
+        .map_err(|_| {
+            Failure::failed(
+                "timeout",
+                "the pause is accepted, but the worker has not stopped yet",
+            )
+            .advise("repeat this command to wait longer")
+        })
 }
 
 async fn ask(

@@ -59,9 +59,13 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
             let piece = match answer.chunk().await {
                 Ok(Some(piece)) => piece,
                 Ok(None) => return Ok(()),
-                Err(_) => {
+                Err(_) if arguments.follow => {
                     output::tell("the process has exited");
                     return Ok(());
+                }
+                Err(_) => {
+                    let problem = "the process has exited before it had sent all lines";
+                    return Err(Failure::failed("unreachable", problem));
                 }
             };
             rest.extend_from_slice(&piece);
@@ -87,11 +91,15 @@ fn show(line: &str, arguments: &Arguments) -> Result<(), Failure> {
     let Some(data) = line.strip_prefix("data:") else {
         return Ok(());
     };
-    if arguments.json {
-        return output::print(&output::json(&format!("{}\n", data.trim())));
-    }
     let fields: Value = serde_json::from_str(data).unwrap_or_default();
     let text = match Line::deserialize(&fields) {
+        Ok(_) if arguments.json => {
+            return output::print(&output::json(&format!("{}\n", data.trim())));
+        }
+        Err(_) if arguments.json => {
+            output::tell(&format!("lines skipped: {}", data.trim()));
+            return Ok(());
+        }
         Ok(line) => text(line, fields.get("parts"), &arguments.place),
         Err(_) => format!("lines skipped: {}", data.trim()),
     };

@@ -3,18 +3,18 @@
 use mz_sink_admin::recovery::{MAX_DIFFERENCES, RepairOptions, RepairReport, ViewReport};
 use mz_sink_runtime::Failure;
 
-use super::Arguments;
+use super::{Arguments, say};
 use crate::commands::confirm::confirm;
 use crate::commands::target::Target;
-use crate::output::{self, one_line};
+use crate::output::one_line;
 
-/// Writes them as the views have them at the committed frontier. Success does not mean that the target
-/// is right now.
+/// Writes them as the views have them at the committed frontier. Returns whether the target has
+/// accepted all of them, which does not mean that it is right now.
 pub(super) async fn repair(
     target: &mut Target,
     views: &[ViewReport],
     arguments: &Arguments,
-) -> Result<(), Failure> {
+) -> Result<bool, Failure> {
     let dry_run = arguments.dry_run;
     let differing = |view: &ViewReport| (view.missing + view.extra + view.different) as usize;
     let count = views.iter().map(|it| differing(it).min(MAX_DIFFERENCES));
@@ -48,16 +48,18 @@ pub(super) async fn repair(
         false if written == 1 => "was rewritten",
         false => "were rewritten",
     };
-    let mut text = format!("{} {what}\n", counted(written));
+    say(&format!("{} {what}", counted(written)), arguments)?;
     for (why, count) in &left {
-        text += &format!("{} not repaired: {}\n", counted(*count), one_line(why));
+        say(
+            &format!("{} not repaired: {}", counted(*count), one_line(why)),
+            arguments,
+        )?;
     }
-    output::print(&text)?;
     if dry_run {
         let text = "nothing was repaired, because of --dry-run";
         return Err(Failure::failed("different", text));
     }
-    Ok(())
+    Ok(left.is_empty())
 }
 
 fn counted(count: usize) -> String {

@@ -187,7 +187,7 @@ async fn a_person_is_asked_before_events_go_to_a_real_server() {
         .unwrap();
     let typed = b"n\nCREATE TABLE items (id int);\nINSERT INTO items VALUES (1);\n";
     terminal.stdin.as_mut().unwrap().write_all(typed).unwrap();
-    says(&end(terminal).await, 0, &["[y/N]", "nothing was sent"]);
+    says(&end(terminal).await, 1, &["[y/N]", "nothing was sent"]);
     assert_eq!(real.arrived(), 0);
 }
 
