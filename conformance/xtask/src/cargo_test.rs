@@ -24,6 +24,7 @@ const OTHER_STEPS: &[&str] = &[
     "postgis",
     crate::protocols::FILTER,
     crate::recipes::FILTER,
+    crate::released::FILTER,
     pubsub::FILTER,
 ];
 

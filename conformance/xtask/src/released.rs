@@ -1,6 +1,8 @@
-//! Checks that code written against released libraries compiles with today's.
+//! Checks that what was written against a release keeps working.
 //!
-//! Each release is exported to `target/released/COMMIT`, and checked in two ways:
+//! The end-to-end tests that [`FILTER`] selects compare the program's JSON, routes, metrics and
+//! alerts with the records of releases. For the libraries, each release is exported to
+//! `target/released/COMMIT`, and checked in two ways:
 //!
 //! - Every item that it showed must still be shown, with the same signature.
 //! - Its programs, sinks, examples and integration tests must compile with today's libraries, which
@@ -18,9 +20,9 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 
 use crate::api::Api;
-use crate::process;
 use crate::share::Share;
 use crate::workspace::{Package, packages, published_libraries};
+use crate::{process, setup};
 
 /// The commits of the releases whose library interfaces must keep working, the latest first.
 const RELEASES: [&str; 8] = [
@@ -34,8 +36,19 @@ const RELEASES: [&str; 8] = [
     "c238115e6646401d2fbd424bf803e6e5c80c4ac1",
 ];
 
-/// Checks the latest release, which has all items of the older ones. A full run checks those too.
+/// Selects the tests of this step.
+pub const FILTER: &str = "interface::released::";
+
+/// Checks the libraries and the program.
 pub fn check(share: &Share) -> Result<()> {
+    check_libraries(share)?;
+    setup::servers()?;
+    let mut tests = process::cargo(&["test", "--workspace", "--test", "end_to_end"])?;
+    process::run(tests.args(["--", "--ignored", FILTER]))
+}
+
+/// Checks the latest release, which has all items of the older ones. A full run checks those too.
+fn check_libraries(share: &Share) -> Result<()> {
     let (root, target) = (process::root()?, process::target()?);
     for commit in RELEASES {
         require_commit(&root, commit)?;

@@ -222,7 +222,7 @@ const STEPS: &[Step] = &[
     },
     Step {
         name: "released",
-        about: "the programs, sinks and tests of earlier releases compile with today's libraries",
+        about: "the library items, JSON, routes, metrics and alerts of releases are still there",
         run: |options| passed(released::check(&options.share())),
         is_quick: false,
     },

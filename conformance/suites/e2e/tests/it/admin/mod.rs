@@ -2,7 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "only tests use it")]
 
 mod health;
-mod prometheus;
+pub(crate) mod prometheus;
 mod status;
 mod traces;
 
