@@ -185,7 +185,8 @@ fn explained(mut refusal: Refusal, error: &ServerError, table: &Table) -> Refusa
             "schema-conflict",
             format!(
                 "the index of view `{}` has no mapping for a field that was written: the mapping \
-                 was changed, or an ingest pipeline adds the field. Remove the pipeline, or restart the sink to add missing columns",
+                 was changed, or an ingest pipeline or a template's `copy_to` adds the field. Remove \
+                 that, or restart the sink to add missing columns",
                 table.view
             ),
         );

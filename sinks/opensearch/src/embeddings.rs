@@ -68,7 +68,7 @@ impl<H: Http + Clock + Log> StoresEmbeddings for OpenSearch<H> {
         if self.checkpoint()?.is_none() {
             self.document.has_index(&self.client)?;
         }
-        self.check_templates()
+        self.warnings()
     }
 }
 

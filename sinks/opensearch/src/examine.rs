@@ -10,6 +10,7 @@ use mz_sink_guest::{Clock, Error, Http, Level, Log, StoredView};
 use serde_json::Value;
 
 use crate::client::Trouble;
+use crate::findings::Findings;
 use crate::readers::Behind;
 use crate::restores::is_restored;
 use crate::sink::OpenSearch;
@@ -20,16 +21,16 @@ const MAX_LOOKS: usize = 5;
 /// Why writing cannot resume from the checkpoint.
 #[derive(Debug, Default)]
 pub(crate) struct Obstacles {
-    /// The index of a view cannot be used any more.
-    pub(crate) unusable: Option<Error>,
-    /// The alias of a view also belongs to an index that this sink did not create.
-    taken: Option<Error>,
+    /// Whether the index of a view cannot be used any more.
+    pub(crate) has_unusable_index: bool,
+    /// Those indices, and the aliases that also belong to an index that this sink did not create.
+    findings: Findings,
 }
 
 impl Obstacles {
     /// The error to report, if there is an obstacle.
-    pub(crate) fn first(&self) -> Option<&Error> {
-        self.unusable.as_ref().or(self.taken.as_ref())
+    pub(crate) fn error(&self) -> Option<Error> {
+        self.findings.clone().finish().err()
     }
 }
 
@@ -47,7 +48,7 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
         for _ in 0..MAX_LOOKS {
             let active = self.control.incarnations().active;
             self.obstacles = self.look(&active)?;
-            if self.obstacles.first().is_none() {
+            if self.obstacles.error().is_none() {
                 break;
             }
             // Another worker may have replaced the indices since the document was read.
@@ -56,15 +57,15 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
                 break;
             }
         }
-        match (self.control.stored(), self.obstacles.first()) {
+        match (self.control.stored(), self.obstacles.error()) {
             (Some(_), _) => Ok(()),
-            (None, Some(obstacle)) => Err(obstacle.clone()),
+            (None, Some(obstacle)) => Err(obstacle),
             (None, None) => self.tell_leftovers(),
         }
     }
 
     fn look(&self, active: &[Option<String>]) -> Result<Obstacles, Error> {
-        let mut found = Obstacles::default();
+        let (mut found, mut taken) = (Obstacles::default(), Vec::new());
         for (view, index) in active.iter().enumerate() {
             let behind = self.behind(view)?;
             let unusable = match index {
@@ -74,9 +75,12 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
             if let (Some(index), None, None) = (index, &unusable, &behind.foreign) {
                 self.tell_alias(view, index, &behind);
             }
-            found.unusable = found.unusable.or(unusable);
-            let taken = behind.foreign.map(|foreign| self.taken(view, &foreign));
-            found.taken = found.taken.or(taken);
+            found.has_unusable_index |= unusable.is_some();
+            found.findings.add(unusable.map_or(Ok(()), Err));
+            taken.extend(behind.foreign.map(|foreign| self.taken(view, &foreign)));
+        }
+        for error in taken {
+            found.findings.add::<()>(Err(error));
         }
         Ok(found)
     }
@@ -115,18 +119,18 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
                 .log(Level::Warn, what, &[("index", index)]);
         }
         let wanted = mapping["properties"].as_object();
-        let changed = wanted.into_iter().flatten().find(|(name, definition)| {
+        let changed = wanted.into_iter().flatten().filter(|(name, definition)| {
             let stored = stored.get(*name);
             stored.is_some_and(|stored| type_of(stored) != type_of(definition))
         });
-        Ok(changed.map(|(name, definition)| {
-            let why = format!(
+        let changed = Vec::from_iter(changed.map(|(name, definition)| {
+            format!(
                 "the field `{name}` cannot be changed from type [{}] to [{}]",
                 type_of(&stored[name]),
                 type_of(definition)
-            );
-            self.unfit(view, &why)
-        }))
+            )
+        }));
+        Ok((!changed.is_empty()).then(|| self.unfit(view, &changed.join(", and "))))
     }
 
     /// Logs a problem if the alias does not show readers exactly the active index.

@@ -10,6 +10,8 @@ use mz_sink_guest::{Column, ColumnType, Error, View};
 use serde_json::{Map, Value, json};
 
 use crate::config::{Config, invalid};
+use crate::findings::Findings;
+use crate::source::strings;
 
 /// The server's limit for an id, in bytes.
 pub(crate) const MAX_ID_LEN: usize = 512;
@@ -23,6 +25,11 @@ pub(crate) const DELETED_AT: &str = "mz_deleted_at";
 /// The longest text in a subfield for exact values, in characters. More could be longer than a term
 /// can be: 32,766 bytes.
 const MAX_EXACT_CHARS: u32 = 8191;
+
+/// The names that OpenSearch or Elasticsearch uses for metadata, in mappings, documents or searches.
+const METADATA: &str = "_data_stream_timestamp _doc _doc_count _feature _field_names _id _ignored \
+    _ignored_source _index _index_mode _inference_fields _nested_path _primary_term _recovery_source \
+    _routing _score _seq_no __soft_deletes _source _tier _tombstone _tsid _version";
 
 /// How a value is written into JSON.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -139,11 +146,17 @@ pub(crate) fn tables(
     if views.is_empty() {
         return Err(invalid("the sink has no view"));
     }
-    check_names("routing", &config.routing, views)?;
-    views
+    let mut findings = Findings::default();
+    findings.add(check_names("routing", &config.routing, views));
+    let tables = views
         .iter()
-        .map(|view| table(config, transforms, view))
-        .collect()
+        .filter_map(|view| findings.add(table(config, transforms, view)));
+    let tables = tables.collect();
+    if findings.clone().finish().is_err() {
+        let is_computed = |name: &&String| transforms.iter().any(|it| it.attribute == **name);
+        findings.add(unknown_columns(config, views, is_computed));
+    }
+    findings.finish().map(|()| tables)
 }
 
 /// Refuses settings for unknown columns. A deployed sink only warns, because columns come and go.
@@ -153,9 +166,49 @@ pub(crate) fn check_column_settings(config: &Config, tables: &[Table]) -> Result
         columns: table.columns.clone(),
         key: table.key.clone(),
     };
-    let views = &Vec::from_iter(tables.iter().map(view));
-    check_names("fields", config.fields.keys(), views)?;
-    check_names("rename", config.rename.keys(), views)
+    unknown_columns(config, &Vec::from_iter(tables.iter().map(view)), |_| false)
+}
+
+fn unknown_columns(
+    config: &Config,
+    views: &[View],
+    is_computed: impl Fn(&&String) -> bool,
+) -> Result<(), Error> {
+    let copies = Vec::from_iter(config.fields.values().flat_map(copy_targets));
+    let is_copy = |name: &str| {
+        copies
+            .iter()
+            .any(|copy| name == *copy || name.ends_with(&format!(".{copy}")))
+    };
+    let fields = config.fields.keys().filter(|name| !is_copy(name));
+    let settings = (fields.map(|name| ("fields", name)))
+        .chain(config.rename.keys().map(|name| ("rename", name)));
+    let mut findings = Findings::default();
+    for (setting, name) in settings.filter(|(_, name)| !is_computed(name)) {
+        findings.add(check_names(setting, [name], views));
+    }
+    findings.finish()
+}
+
+/// The fields that a definition names in `copy_to`.
+fn copy_targets(definition: &Map<String, Value>) -> Vec<&str> {
+    definition.get("copy_to").map(strings).unwrap_or_default()
+}
+
+/// Defines the fields that only `copy_to` fills, because the strict mapping would refuse every row.
+fn add_copy_targets(config: &Config, view: &View, properties: &mut Map<String, Value>) {
+    let definitions = properties.values().filter_map(Value::as_object);
+    let targets = Vec::from_iter(definitions.flat_map(copy_targets).map(str::to_owned));
+    for target in targets {
+        if !properties.contains_key(target.split('.').next().unwrap_or_default()) {
+            let of_view = config.fields.get(&format!("{}.{target}", view.name));
+            let given = of_view.or(config.fields.get(&target));
+            properties.insert(
+                target,
+                given.map_or(json!({ "type": "text" }), |given| json!(given)),
+            );
+        }
+    }
 }
 
 fn table(config: &Config, transforms: &[Transform], view: &View) -> Result<Table, Error> {
@@ -167,6 +220,7 @@ fn table(config: &Config, transforms: &[Transform], view: &View) -> Result<Table
             view.name
         ))
     })?;
+    let mut findings = Findings::default();
     let mut properties = Map::new();
     let mut fields: Vec<Field> = Vec::with_capacity(view.columns.len());
     for (index, column) in view.columns.iter().enumerate() {
@@ -176,11 +230,11 @@ fn table(config: &Config, transforms: &[Transform], view: &View) -> Result<Table
         if let Some(why) = problem(name, is_taken) {
             // A JSON string is also a valid TOML string.
             let key = json!(column.name);
-            return Err(invalid(format!(
+            findings.add::<()>(Err(invalid(format!(
                 "column `{}` of `{}` would become the field `{name}`, {why}: set \
                  `rename = {{ {key} = \"another_name\" }}`",
                 column.name, view.name
-            )));
+            ))));
         }
         let given = view.setting(column, |name| config.fields.get(name));
         let value_type = view.value_type(column);
@@ -188,10 +242,11 @@ fn table(config: &Config, transforms: &[Transform], view: &View) -> Result<Table
         let definition = match given {
             Some(given) if given.contains_key("type") => Value::Object(given.clone()),
             Some(_) => {
-                return Err(invalid(format!(
-                    "`fields` has a definition without a `type` for column `{}`",
-                    column.name
-                )));
+                findings.add::<()>(Err(invalid(format!(
+                    "`fields` has a definition without a `type` for column `{}` of `{}`",
+                    column.name, view.name
+                ))));
+                continue;
             }
             None if index >= of_view => json!({ "type": "keyword", "index": false }),
             None => container.map_or_else(|| usual(&column.ty), element_definition),
@@ -226,9 +281,12 @@ fn table(config: &Config, transforms: &[Transform], view: &View) -> Result<Table
         let milliseconds = json!({ "type": "date", "format": "epoch_millis" });
         properties.insert(name.into(), milliseconds);
     }
+    add_copy_targets(config, view, &mut properties);
+    let routing = findings.add(routing(config, view)).flatten();
+    findings.finish()?;
     Ok(Table {
         view: view.name.clone(),
-        routing: routing(config, view)?,
+        routing,
         columns: view.columns.clone(),
         key: view.key.clone(),
         id,
@@ -244,8 +302,8 @@ fn problem(name: &str, is_taken: bool) -> Option<&'static str> {
         Some("which another column also uses")
     } else if name == TIMESTAMP || name == DELETED_AT {
         Some("which the sink itself writes")
-    } else if name.starts_with('_') {
-        Some("but such names are reserved for the server's metadata fields")
+    } else if METADATA.split(' ').any(|reserved| reserved == name) {
+        Some("but that name is reserved for the server's metadata fields")
     } else if name.is_empty() || name.contains('.') || name.trim() != name {
         Some("but a name must not be empty, contain a dot, or begin or end with a space")
     } else {

@@ -21,6 +21,7 @@
 //! This crate must not depend on how it is run. It gets its capabilities as traits, and the same
 //! code is a component and a native library.
 
+mod additions;
 mod answer;
 mod client;
 mod config;
@@ -28,6 +29,7 @@ mod control;
 mod embeddings;
 mod examine;
 mod fields;
+mod findings;
 mod lines;
 mod maintenance;
 mod read_back;

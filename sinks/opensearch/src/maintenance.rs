@@ -73,6 +73,9 @@ impl<H: Http + Clock + Log> Cleanup for OpenSearch<H> {
     }
 
     fn delete(&self, index: &str, why: Unread) -> Result<(), Error> {
+        if !matches!(why, Unread::Abandoned) {
+            self.tell_remaining_aliases(index)?;
+        }
         if self
             .client
             .delete_index(index)

@@ -29,7 +29,7 @@ pub(crate) fn add_rows_alias(index: &str) -> Value {
 }
 
 /// The definition of the readers' alias on its active index. The filter hides tombstones.
-fn definition() -> Value {
+pub(crate) fn definition() -> Value {
     json!({
         "filter": { "bool": { "must_not": { "exists": { "field": DELETED_AT } } } },
         "is_write_index": true,
@@ -117,6 +117,7 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
             // A restored index comes back with all its aliases.
             if !own.contains_key(index) || own.len() > 1 {
                 actions.extend(self.template_moves(index, &own)?);
+                actions.extend(self.added_alias_moves(index, &own)?);
             }
         }
         for (alias, view) in self.document.former_aliases() {

@@ -94,6 +94,8 @@ pub(crate) struct Described {
     pub(crate) identity: String,
     pub(crate) aliases: Aliases,
     pub(crate) source: SourceFilter,
+    /// The settings that an operator can choose, with dotted names.
+    pub(crate) settings: Map<String, Value>,
 }
 
 /// A document that was read, and what identifies this state of it.
@@ -213,7 +215,7 @@ impl<H: Http> Client<H> {
     /// Describes an index, or the one behind an alias. `None` if there is none.
     pub(crate) fn describe(&self, name: &str) -> Result<Option<Described>, Error> {
         let path = format!(
-            "/{}?filter_path=*.aliases,*.mappings._source,*.settings.index.uuid,*.settings.index.history",
+            "/{}?filter_path=*.aliases,*.mappings._source,*.settings.index",
             segment(name)
         );
         let found = self.get(&path).map_err(Trouble::of_idempotent)?;
@@ -229,6 +231,7 @@ impl<H: Http> Client<H> {
             name,
             identity: format!("{uuid}/{history}"),
             aliases: Aliases::deserialize(&index["aliases"]).unwrap_or_default(),
+            settings: crate::settings::of_operator(settings),
             source: SourceFilter(index["mappings"]["_source"].clone()),
         }))
     }

@@ -8,7 +8,7 @@
 use mz_sink_guest::convergent::Place;
 use mz_sink_guest::{Clock, Error, Http, Log};
 use serde::{Deserialize, Serialize};
-use serde_json::json;
+use serde_json::{Map, Value, json};
 
 use crate::client::Trouble;
 use crate::fields::TIMESTAMP;
@@ -25,6 +25,10 @@ pub(crate) struct IndexState {
     /// The aliases from index templates, which the index gets when readers move to it.
     #[serde(skip_serializing_if = "Aliases::is_empty")]
     pub(crate) template_aliases: Aliases,
+    /// The settings that the index got from the configuration, templates and the server. `None` if an
+    /// earlier release created it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) initial_settings: Option<Map<String, Value>>,
 }
 
 /// The documents, including tombstones, that a batch stored in one index.

@@ -376,7 +376,8 @@ impl<'a, H: Http + Clock + Log> Sending<'a, H> {
         batch: &mut B,
     ) -> Result<(), Unsent> {
         if work.kind == Kind::Hide || self.config.refused_rows == RefusedRows::Stop {
-            let message = format!("a row was rejected: {message}");
+            let view = &self.tables[work.chunk.view()].view;
+            let message = format!("a row was rejected in view `{view}`: {message}");
             return Err(Error::permanent("row-refused", message).into());
         }
         let position = work.chunk.position(row as usize);

@@ -13,6 +13,19 @@ const OF_CONTROL: [&str; 3] = [
 /// Pipelines change documents before they are stored. Templates of the server can set them.
 const PIPELINES: [&str; 2] = ["default_pipeline", "final_pipeline"];
 
+/// The prefixes of the settings that identify an index or record its condition.
+const OF_SERVER: [&str; 9] = [
+    "blocks.",
+    "creation_date",
+    "history.",
+    "provided_name",
+    "resize.",
+    "routing.allocation.initial_recovery",
+    "uuid",
+    "verified_before_close",
+    "version.",
+];
+
 /// The server's name for no pipeline.
 const NO_PIPELINE: &str = "_none";
 
@@ -25,6 +38,13 @@ pub(crate) fn of_rows(given: &Map<String, Value>, mapping: &Value) -> Map<String
         settings.entry("knn").or_insert(json!(true));
     }
     hidden(settings)
+}
+
+/// The settings of an existing index, except those that the server manages.
+pub(crate) fn of_operator(stored: &Value) -> Map<String, Value> {
+    let mut settings = stored.as_object().map(flat).unwrap_or_default();
+    settings.retain(|name, _| !OF_SERVER.iter().any(|prefix| name.starts_with(prefix)));
+    settings
 }
 
 fn has_knn_vector(definition: &Value) -> bool {

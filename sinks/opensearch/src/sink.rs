@@ -7,7 +7,7 @@ use mz_sink_guest::embeddings::Transform;
 use mz_sink_guest::{
     Batch, Clock, Context, Description, Error, Guarantee, Http, Info, Level, Log, Sink, StoredView,
 };
-use serde_json::json;
+use serde_json::{Map, Value, json};
 
 use crate::client::{Client, Trouble};
 use crate::config::{Config, Refresh};
@@ -50,6 +50,8 @@ pub struct OpenSearch<H> {
     complete: Vec<Option<String>>,
     /// What the last write was for.
     purpose: Purpose,
+    /// Whether this instance has logged the warnings of `check`.
+    has_warned: bool,
     pub(crate) cleanup: CleanupState,
 }
 
@@ -96,8 +98,8 @@ impl<H: Http + Clock + Log> Sink for OpenSearch<H> {
     /// Before the first write, this fails if writing cannot resume from the checkpoint. `open` does
     /// not fail, so that an operator can still reset or retire the sink.
     fn checkpoint(&mut self) -> Result<Option<String>, Error> {
-        match self.obstacles.first() {
-            Some(obstacle) if self.purpose == Purpose::Nothing => Err(obstacle.clone()),
+        match self.obstacles.error() {
+            Some(obstacle) if self.purpose == Purpose::Nothing => Err(obstacle),
             _ => convergent::checkpoint(self),
         }
     }
@@ -118,7 +120,14 @@ impl<H: Http + Clock + Log> Sink for OpenSearch<H> {
         // Retire the indices of removed views.
         self.control
             .retire(self.document.indices(), self.client.host().now_ms());
-        convergent::write(self, batch, expected, next)
+        convergent::write(self, batch, expected, next)?;
+        if self.purpose == Purpose::Changes && !std::mem::replace(&mut self.has_warned, true) {
+            // The batch is committed, so a failed inspection must not fail the write.
+            for warning in self.warnings().unwrap_or_default() {
+                self.client.host().log(Level::Warn, &warning, &[]);
+            }
+        }
+        Ok(())
     }
 }
 
@@ -142,7 +151,7 @@ impl<H: Http + Clock + Log> Target for OpenSearch<H> {
         commit: Commit,
     ) -> Result<bool, Error> {
         let awaits_snapshot = self.purpose == Purpose::Checkpoint
-            && (self.obstacles.unusable.is_some() || self.document.awaits_snapshot());
+            && (self.obstacles.has_unusable_index || self.document.awaits_snapshot());
         let mut replace = || {
             self.document
                 .replace(&self.client, next, commit, awaits_snapshot)
@@ -164,14 +173,21 @@ impl<H: Http + Clock + Log> Target for OpenSearch<H> {
         let name = self.names[view].name(info, next);
         let mut mapping = self.tables[view].mapping.clone();
         mapping["_meta"] = self.owner.meta();
+        let former = self.added_to_active(view)?;
+        let mut settings = settings::of_rows(&self.config.settings, &mapping);
+        let inherited = former
+            .as_ref()
+            .map(|former| former.inherited(&settings))
+            .unwrap_or_default();
+        settings.extend(inherited.clone());
         let definition = json!({
-            "settings": settings::of_rows(&self.config.settings, &mapping),
+            "settings": settings,
             "mappings": mapping,
             "aliases": { rows_alias(&name): { "is_hidden": true } },
         });
         let created = self.client.create_index(&name, &definition);
         let created = created.map_err(Trouble::of_idempotent);
-        if let Err(error) = created.and_then(|_| self.register(&name)) {
+        if let Err(error) = created.and_then(|_| self.register(&name, &inherited)) {
             // The index may exist although its creation seemed to fail.
             self.discard(&name);
             return Err(error);
@@ -179,6 +195,9 @@ impl<H: Http + Clock + Log> Target for OpenSearch<H> {
         let fields = [("view", self.tables[view].view.as_str()), ("index", &name)];
         let host = self.client.host();
         host.log(Level::Info, "loading a snapshot into a new index", &fields);
+        if let Some(former) = former {
+            self.tell_lost(&former, &inherited, &name);
+        }
         self.complete[view] = Some(name.clone());
         Ok(name)
     }
@@ -313,6 +332,7 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
             obstacles: Obstacles::default(),
             complete: vec![None; views.len()],
             purpose: Purpose::Nothing,
+            has_warned: false,
             cleanup: CleanupState::new(&config.retired_grace, config.tombstone_grace.as_deref())?,
             control: Control::new(views.len()),
             document: Document::new(control, &sink_id, views.clone(), &config),
@@ -334,6 +354,11 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
         Ok((sink, stored))
     }
 
+    /// The problems of the target that do not stop the sink.
+    pub(crate) fn warnings(&self) -> Result<Vec<String>, Error> {
+        Ok([self.check_templates()?, self.check_added_aliases()?].concat())
+    }
+
     /// Rereads the control document, replacing the cached state.
     pub(crate) fn read_control(&mut self) -> Result<(), Error> {
         let stored = self.document.read(&self.client)?;
@@ -352,14 +377,18 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
     }
 
     /// Records a new index, and hides it from the aliases of templates until it is complete.
-    fn register(&mut self, name: &str) -> Result<(), Error> {
+    fn register(&mut self, name: &str, inherited: &Map<String, Value>) -> Result<(), Error> {
         let mut index = self.client.describe(name)?.unwrap_or_default();
         index.aliases.remove(&rows_alias(name));
         self.client.detach(name, &index.aliases)?;
         index
             .aliases
             .retain(|alias, _| !self.aliases.contains(alias));
+        index
+            .settings
+            .retain(|name, _| !inherited.contains_key(name));
         let state = IndexState {
+            initial_settings: Some(index.settings),
             identity: index.identity,
             last_batch: Some(Written::default()),
             template_aliases: index.aliases,

@@ -147,6 +147,17 @@ impl Field {
         })
     }
 
+    /// An update of a mapping cannot remove a subfield.
+    pub(crate) fn keep_subfields_of(&mut self, old: &Self) {
+        for (name, subfield) in &old.subfields {
+            if !self.subfields.contains_key(name) {
+                let fields = self.definition.entry("fields").or_insert(Value::Null);
+                fields[name] = Value::Object(subfield.definition.clone());
+                self.subfields.insert(name.clone(), subfield.clone());
+            }
+        }
+    }
+
     pub(crate) fn type_name(&self) -> &str {
         let name = self.definition.get("type").and_then(Value::as_str);
         name.unwrap_or("object")
@@ -275,11 +286,12 @@ impl Field {
 }
 
 /// What a definition can have besides its type.
-const PARAMETERS: [&str; 23] = [
+const PARAMETERS: [&str; 24] = [
     "type",
     "index",
     "doc_values",
     "store",
+    "copy_to",
     "ignore_above",
     "enabled",
     "fields",

@@ -63,9 +63,14 @@ impl Mapping {
                 "_meta" => self.meta = Some(value.clone()),
                 "properties" => {
                     for (name, definition) in value.as_object().into_iter().flatten() {
-                        let field = Field::parse(name, definition, product)?;
+                        if METADATA.contains(&name.as_str()) {
+                            let reason = format!("Field [{name}] is defined more than once");
+                            return Err(Refusal::new(400, "mapper_parsing_exception", reason));
+                        }
+                        let mut field = Field::parse(name, definition, product)?;
                         if let Some(old) = self.fields.get(name) {
                             check_change(name, old, &field)?;
+                            field.keep_subfields_of(old);
                         }
                         self.fields.insert(name.clone(), field);
                     }
@@ -118,17 +123,23 @@ impl Mapping {
                     return Err(Refusal::new(400, parsing, reason));
                 }
                 if self.dynamic == Dynamic::Strict {
-                    return Err(Refusal::new(
-                        400,
-                        "strict_dynamic_mapping_exception",
-                        format!(
-                            "{place}mapping set to strict, dynamic introduction of [{name}] within \
-                             [_doc] is not allowed"
-                        ),
-                    ));
+                    return Err(not_mapped(place, &name));
                 }
                 continue;
             };
+            let copies = field
+                .definition
+                .get("copy_to")
+                .filter(|_| value.get() != "null");
+            let copies = copies.map_or(&[][..], |to| {
+                to.as_array().map_or(std::slice::from_ref(to), |all| all)
+            });
+            let mut copies = copies.iter().filter_map(Value::as_str);
+            if self.dynamic == Dynamic::Strict
+                && let Some(target) = copies.find(|target| !self.fields.contains_key(*target))
+            {
+                return Err(not_mapped(place, target));
+            }
             field
                 .check(value)
                 .map_err(|misfit| misfits(&name, id, field, value, misfit, (parsing, place)))?;
@@ -157,6 +168,13 @@ impl Mapping {
         }
         Value::Object(mapping)
     }
+}
+
+fn not_mapped(place: &str, name: &str) -> Refusal {
+    let reason = format!(
+        "{place}mapping set to strict, dynamic introduction of [{name}] within [_doc] is not allowed"
+    );
+    Refusal::new(400, "strict_dynamic_mapping_exception", reason)
 }
 
 /// Names that a document cannot have.

@@ -1,7 +1,9 @@
 //! Tests the sink with the emulator, which rejects what the real servers reject, or with a real server.
 
+mod additions;
 mod bad_input;
 mod embeddings;
+mod findings;
 mod items;
 mod maintenance;
 mod mappings;

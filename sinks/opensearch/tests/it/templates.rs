@@ -31,7 +31,21 @@ pub(crate) fn check(search: &Search) -> Result<String, Error> {
     Ok(sink.diagnose_target()?.concat())
 }
 
-fn ids(search: &Search, alias: &str) -> Vec<String> {
+/// Sends the request that a warning quotes.
+pub(crate) fn send_advised_request(search: &Search, warning: &str) {
+    let (_, advice) = warning.split_once("send `").expect("a request is advised");
+    let (request, _) = advice.split_once('`').expect("the quote ends");
+    let words = Vec::from_iter(request.splitn(3, ' '));
+    let body = words.get(2).copied().unwrap_or_default();
+    let response = search.net.ask(words[0], words[1], body.into());
+    assert_eq!(
+        response.expect("the server answers").status,
+        200,
+        "{request}"
+    );
+}
+
+pub(crate) fn ids(search: &Search, alias: &str) -> Vec<String> {
     search.ok("POST", &format!("/{alias}/_refresh"), Value::Null);
     search.seen(alias).into_keys().collect()
 }
@@ -187,5 +201,13 @@ fn an_alias_of_a_control_index_in_use_is_reported_and_kept() {
     assert!(
         warning.contains("-defaults`, shows readers the checkpoint"),
         "{warning}"
+    );
+    send_advised_request(&search, &warning);
+    assert_eq!(check(&search).unwrap(), "");
+    assert_eq!(
+        search
+            .ask("GET", "/docs-control/_doc/sink-1", Value::Null)
+            .0,
+        200
     );
 }
