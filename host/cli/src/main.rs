@@ -73,7 +73,7 @@ enum Command {
     /// Run preflight checks, and explain how to fix any problems.
     ///
     /// This opens the sink, as a run does. On opening, a sink may create what it needs in the
-    /// target; the turbopuffer sink creates nothing. The check makes no other changes.
+    /// target. The check leaves no other changes.
     Check(commands::check::Arguments),
     /// Show a sink component's metadata and the permissions it requests. With a configuration, also
     /// shows what is granted.

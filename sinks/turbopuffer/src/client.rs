@@ -185,6 +185,13 @@ impl<H: Http + Clock + Log> Client<H> {
         )
     }
 
+    /// Sends a write without rows, whose schema has options from the setting `schema`.
+    pub(crate) fn try_options(&self, namespace: &str, request: &Value) -> Result<Written, Trouble> {
+        let body = request.to_string().into_bytes();
+        self.start_write(namespace, body, Operation::WriteOptions)
+            .wait()
+    }
+
     pub(crate) fn start_declare(&self, namespace: &str, table: &Table) -> Pending<H::Exchange> {
         self.start_write(namespace, declaration(table), self.declaring)
     }

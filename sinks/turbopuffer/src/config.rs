@@ -27,7 +27,6 @@ const STORED_SETTINGS: &[&str] = &[
     "types/{column}",
     "rename/{column}",
     "vectors/{column}",
-    "full_text_search/{column}",
     "transforms/*/attribute",
     "transforms/*/sources",
     "transforms/*/model",
@@ -43,6 +42,7 @@ const STORED_SETTINGS: &[&str] = &[
 #[serde(deny_unknown_fields)]
 #[schemars(extend("mz:native-types" = ["bytea", "jsonb"]))]
 #[schemars(extend("mz:schema-changes" = true, "mz:typed-values" = true, "mz:stored-settings" = STORED_SETTINGS))]
+#[schemars(extend("mz:former-stored-settings" = ["full_text_search/{column}"]))]
 #[schemars(extend("mz:embeddings" = "transforms", "mz:prepares-repairs" = true))]
 pub struct Config {
     /// Region, such as `aws-us-east-1`. Set either this or `base_url`.

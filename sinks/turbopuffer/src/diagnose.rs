@@ -1,13 +1,15 @@
-//! Checks the permissions of the API key, the attribute types, and the settings of active namespaces. `open`
-//! has already needed the read permission.
+//! Checks the permissions of the API key, the attributes' types and options, and the settings of active
+//! namespaces. `open` has already needed the read permission.
 
 use std::collections::BTreeMap;
 
 use mz_sink_guest::text::Type;
 use mz_sink_guest::{Clock, Diagnose, Error, Http, Level, Log, StoredView};
+use serde_json::{Map, Value, json};
 
 use crate::client::Trouble;
 use crate::config::NATIVE_ENDPOINT;
+use crate::findings::Findings;
 use crate::namespace_settings::not_applied;
 use crate::schema::{Attribute, Table};
 use crate::sink::Turbopuffer;
@@ -21,11 +23,11 @@ impl<H: Http + Clock + Log> Diagnose for Turbopuffer<H> {
         })?;
         let prefix = self.names[0].prefix();
         // No namespace has this name, and the write does not create one.
-        match self
-            .client
-            .declare(&format!("{prefix}check"), &self.tables[0])
-        {
+        let scratch = format!("{prefix}check");
+        match self.client.declare(&scratch, &self.tables[0]) {
             Ok(_) | Err(Trouble::NoNamespace(_)) => {}
+            // The options are checked below, one attribute at a time.
+            Err(trouble) if is_refusal(&trouble) && !self.tables[0].customized.is_empty() => {}
             Err(trouble) if trouble.is_forbidden() => {
                 return Err(Error::permanent(
                     "forbidden",
@@ -34,14 +36,27 @@ impl<H: Http + Clock + Log> Diagnose for Turbopuffer<H> {
             }
             Err(trouble) => return Err(trouble.of_idempotent()),
         }
-        for transform in &self.config.transforms {
-            if transform.endpoint != NATIVE_ENDPOINT {
-                mz_sink_guest::embeddings::check_service(self.client.host(), transform)?;
+        let mut findings = Findings::default();
+        for table in &self.tables {
+            for attribute in &table.customized {
+                findings.add(
+                    self.refusal_of_options(&scratch, table, attribute)?
+                        .map_or(Ok(()), Err),
+                );
             }
         }
-        let typed = self.tables.iter().filter(|table| table.has_typed_values);
-        let mut warnings: Vec<_> = typed.flat_map(narrower_types).collect();
-        for table in &self.tables {
+        for transform in &self.config.transforms {
+            if transform.endpoint != NATIVE_ENDPOINT {
+                match mz_sink_guest::embeddings::check_service(self.client.host(), transform) {
+                    Err(error @ Error::Permanent(_)) => drop(findings.add::<()>(Err(error))),
+                    checked => checked?,
+                }
+            }
+        }
+        findings.finish()?;
+        let mut warnings = Vec::new();
+        for (view, table) in self.tables.iter().enumerate() {
+            warnings.extend(self.snapshot_warnings(view));
             warnings.extend(self.schema_warning(&table.view)?);
         }
         match self.client.list(prefix, None) {
@@ -58,7 +73,61 @@ impl<H: Http + Clock + Log> Diagnose for Turbopuffer<H> {
     }
 }
 
+fn is_refusal(trouble: &Trouble) -> bool {
+    trouble.is_unexplained()
+        || matches!(trouble, Trouble::BadRequest(_) | Trouble::SchemaConflict(_))
+}
+
 impl<H: Http + Clock + Log> Turbopuffer<H> {
+    /// The warnings about what a snapshot of a view would lose: precision, and the operator's additions.
+    pub(crate) fn snapshot_warnings(&self, view: usize) -> Vec<String> {
+        let typed = Some(&self.tables[view]).filter(|table| table.has_typed_values);
+        let narrower = typed.into_iter().flat_map(narrower_types);
+        narrower.chain(self.added_settings(view)).collect()
+    }
+
+    /// Returns the error if turbopuffer refuses an attribute's options from `schema`. It validates only
+    /// a schema that it applies, so this creates the empty namespace `scratch`, and deletes it again.
+    fn refusal_of_options(
+        &self,
+        scratch: &str,
+        table: &Table,
+        attribute: &str,
+    ) -> Result<Option<Error>, Error> {
+        let mut schema: Map<String, Value> = serde_json::from_str(&table.schema)?;
+        let vector = schema[attribute]["embed"]["attribute"].clone();
+        schema.retain(|name, _| name == "id" || name == attribute || vector == **name);
+        let has_vector = schema.values().any(|entry| entry.get("ann").is_some());
+        let mut request = json!({ "create_namespace": true, "schema": schema });
+        if let Some(metric) = table.distance_metric.filter(|_| has_vector) {
+            request["distance_metric"] = json!(metric);
+        }
+        let delete = || {
+            self.client
+                .delete(&[scratch.into()])
+                .map_err(Trouble::of_idempotent)
+        };
+        // An interrupted check may have left the namespace with another schema.
+        delete()?;
+        let created = self.client.try_options(scratch, &request);
+        delete()?;
+        match created {
+            Ok(_) => Ok(None),
+            Err(trouble) if is_refusal(&trouble) => {
+                let Error::Permanent(mut failure) = trouble.of_idempotent() else {
+                    return Ok(None);
+                };
+                let subject = format!(
+                    "the attribute `{attribute}` of `{}` cannot be declared: ",
+                    table.view
+                );
+                failure.message.insert_str(0, &subject);
+                Ok(Some(Error::Permanent(failure)))
+            }
+            Err(trouble) => Err(trouble.of_idempotent()),
+        }
+    }
+
     /// Warns if an active namespace lacks the configured encryption or sharding. The host notices a changed
     /// setting, but not in a checkpoint of a release that did not have it.
     pub(crate) fn warn_of_unapplied_settings(&self) {

@@ -24,12 +24,14 @@
 //! This crate must not depend on how it is run. It gets its capabilities as traits, and the same
 //! code is a component and a native library.
 
+mod additions;
 mod array;
 mod checkpoint;
 mod client;
 mod config;
 mod diagnose;
 mod encode;
+mod findings;
 mod ids;
 mod incarnation;
 mod inventory;

@@ -9,6 +9,7 @@ use mz_sink_guest::{Column, ColumnType, Error, View};
 use serde_json::{Map, Value, json};
 
 use crate::config::{Config, DistanceMetric, Element, FullText, invalid};
+use crate::findings::Findings;
 use crate::ids::{self, IdRule};
 use crate::row_limit::RowLimit;
 use crate::setting::Setting;
@@ -81,6 +82,8 @@ pub(crate) struct Table {
     pub(crate) attributes: Vec<Attribute>,
     /// The schema as a JSON object, as it is written into requests.
     pub(crate) schema: String,
+    /// The attributes that have options from the setting `schema`.
+    pub(crate) customized: Vec<String>,
     /// How the distance between two vectors is computed; `None` when documents have no vectors.
     pub(crate) distance_metric: Option<DistanceMetric>,
     /// Vector attributes, each with the value for documents that have no vector.
@@ -124,23 +127,38 @@ pub(crate) fn tables(config: &Config, views: &[View]) -> Result<Vec<Table>, Erro
     if views.is_empty() {
         return Err(invalid("the sink has no view"));
     }
-    check_names(
-        "transforms.sources",
-        config.transforms.iter().flat_map(|t| &t.sources),
-        views,
-    )?;
-    views.iter().map(|view| table(config, view)).collect()
+    let mut findings = Findings::default();
+    for source in config.transforms.iter().flat_map(|t| &t.sources) {
+        findings.add(check_names("transforms.sources", [source], views));
+    }
+    let tables = views
+        .iter()
+        .filter_map(|view| findings.add(table(config, view)));
+    let tables = tables.collect();
+    if findings.clone().finish().is_err() {
+        findings.add(check_column_settings(config, views));
+    }
+    findings.finish().map(|()| tables)
 }
 
 /// Refuses settings for unknown columns. A deployed sink only warns, because columns come and go.
 pub(crate) fn check_column_settings(config: &Config, views: &[View]) -> Result<(), Error> {
     let is_column = |name: &&String| config.transforms.iter().all(|t| t.attribute != **name);
-    check_names("filterable", &config.filterable, views)?;
-    check_names("types", config.types.keys(), views)?;
-    check_names("full_text_search", config.full_text_search.keys(), views)?;
-    check_names("schema", config.schema.keys().filter(is_column), views)?;
-    check_names("vectors", config.vectors.keys(), views)?;
-    check_names("rename", config.rename.keys(), views)
+    let settings = [
+        ("filterable", Vec::from_iter(&config.filterable)),
+        ("types", config.types.keys().collect()),
+        ("full_text_search", config.full_text_search.keys().collect()),
+        ("schema", config.schema.keys().filter(is_column).collect()),
+        ("vectors", config.vectors.keys().collect()),
+        ("rename", config.rename.keys().collect()),
+    ];
+    let mut findings = Findings::default();
+    for (setting, names) in settings {
+        for name in names {
+            findings.add(check_names(setting, [name], views));
+        }
+    }
+    findings.finish()
 }
 
 fn table(config: &Config, view: &View) -> Result<Table, Error> {
@@ -161,7 +179,7 @@ fn table(config: &Config, view: &View) -> Result<Table, Error> {
 
     let (mut placeholders, mut options) = (Vec::new(), Vec::new());
     let mut attributes: Vec<Attribute> = Vec::with_capacity(view.columns.len());
-    for (index, column) in view.columns.iter().enumerate() {
+    let mut add_column = |index: usize, column: &Column| {
         let setting = Setting { view, column };
         let typed = value_types.as_ref().and_then(|types| types.get(index));
         let value_type = typed.cloned().unwrap_or(Type::Other);
@@ -169,7 +187,9 @@ fn table(config: &Config, view: &View) -> Result<Table, Error> {
             Some(name) => name.clone(),
             // The id is the number or uuid itself, so the column is not stored again. A text may be
             // stored as a hash.
-            None if column.name == "id" && view.key == [index] && id_type != "string" => continue,
+            None if column.name == "id" && view.key == [index] && id_type != "string" => {
+                return Ok(());
+            }
             None => usual_name(column).to_owned(),
         };
         let vector = setting.of(|name| config.vectors.get(name)).copied();
@@ -216,7 +236,7 @@ fn table(config: &Config, view: &View) -> Result<Table, Error> {
                 sorts_as_string: false,
                 max_len: MAX_VALUE_LEN,
             });
-            continue;
+            return Ok(());
         }
         let configured = setting.of(|name| config.types.get(name)).copied();
         let mapping = Mapping::new(&column.ty, typed, configured).map_err(|ty| {
@@ -243,7 +263,8 @@ fn table(config: &Config, view: &View) -> Result<Table, Error> {
         } = mapping;
         let mut entry = json!({ "type": mapping.schema_type(), "filterable": filterable });
         match setting.of(|name| config.full_text_search.get(name)) {
-            None | Some(FullText::Switch(false)) => {}
+            None => {}
+            Some(FullText::Switch(false)) if ty != AttributeType::String => {}
             Some(_) if ty != AttributeType::String => {
                 return Err(invalid(format!(
                     "`full_text_search` names {setting}, which becomes a {} and not a string: \
@@ -251,7 +272,7 @@ fn table(config: &Config, view: &View) -> Result<Table, Error> {
                     type_name(ty)
                 )));
             }
-            Some(FullText::Switch(true)) => entry["full_text_search"] = json!(true),
+            Some(FullText::Switch(is_on)) => entry["full_text_search"] = json!(is_on),
             Some(FullText::Options(options)) => entry["full_text_search"] = json!(options),
         }
         if ty == AttributeType::SparseVector {
@@ -272,7 +293,14 @@ fn table(config: &Config, view: &View) -> Result<Table, Error> {
                 MAX_VALUE_LEN
             },
         });
+        Ok(())
+    };
+    let mut findings = Findings::default();
+    for (index, column) in view.columns.iter().enumerate() {
+        findings.add(add_column(index, column));
     }
+    // The checks below need every attribute.
+    std::mem::take(&mut findings).finish()?;
     let transforms = Embedder::of_view(&config.transforms, view)?;
     if !transforms.is_empty() {
         let hash = Map::from_iter([(SOURCE_HASH.into(), json!("string"))]);
@@ -320,12 +348,15 @@ fn table(config: &Config, view: &View) -> Result<Table, Error> {
     let of_transforms = transforms
         .iter()
         .filter_map(|t| config.schema.get_key_value(&t.settings.attribute));
+    let mut customized = Vec::new();
     for (name, own) in options
         .into_iter()
         .chain(of_transforms.map(|(name, own)| (name.clone(), own)))
     {
-        add_options(&name, &mut schema[&name], own)?;
+        findings.add(add_options(&name, &view.name, &mut schema[&name], own));
+        customized.push(name);
     }
+    findings.finish()?;
     if embedded_columns.len() > MAX_EMBEDDED {
         return Err(invalid(format!(
             "view `{}` has {} native embeddings, but turbopuffer allows at most {MAX_EMBEDDED}: remove a \
@@ -377,6 +408,7 @@ fn table(config: &Config, view: &View) -> Result<Table, Error> {
         id,
         exact_key,
         attributes,
+        customized,
         schema: Value::Object(schema).to_string(),
     })
 }
@@ -384,19 +416,31 @@ fn table(config: &Config, view: &View) -> Result<Table, Error> {
 /// Adds the operator's options to an attribute's entry, except those that would change how it is written.
 fn add_options(
     attribute: &str,
+    view: &str,
     entry: &mut Value,
     options: &Map<String, Value>,
 ) -> Result<(), Error> {
     for (name, value) in options {
-        match (name.as_str(), &mut entry[name], value) {
-            (_, Value::Object(members), Value::Object(more)) => members.extend(more.clone()),
-            ("type" | "embed", own, _) if own != value => {
-                return Err(invalid(format!(
-                    "`schema` cannot change `{name}` of the attribute `{attribute}`: use `types`, `vectors` \
-                     or `transforms`"
-                )));
+        let own = &mut entry[name];
+        let overrides = match (&*own, value) {
+            (Value::Object(members), Value::Object(more)) => {
+                (more.iter()).any(|(name, value)| members.get(name).is_some_and(|own| own != value))
             }
-            (_, own, _) => *own = value.clone(),
+            (own, value) => own != value,
+        };
+        let setting = match name.as_str() {
+            "type" if overrides => Some("`types` or `vectors`"),
+            "embed" if overrides => Some("`transforms`"),
+            _ => None,
+        };
+        if let Some(setting) = setting {
+            return Err(invalid(format!(
+                "`schema` cannot change `{name}` of the attribute `{attribute}` of `{view}`: use {setting}"
+            )));
+        }
+        match (own, value) {
+            (Value::Object(members), Value::Object(more)) => members.extend(more.clone()),
+            (own, _) => *own = value.clone(),
         }
     }
     Ok(())

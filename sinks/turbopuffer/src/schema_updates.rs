@@ -27,6 +27,9 @@ const ROUNDS_PER_PAGE: usize = 32;
 /// Writes wait during maintenance, so it starts no further page after this time.
 const BUDGET_NS: u64 = 60_000_000_000;
 
+/// The options that switch an index of an attribute on or off.
+pub(crate) const INDEXES: [&str; 4] = ["full_text_search", "fuzzy", "regex", "glob"];
+
 const REJECTED: &str = "a namespace rejected the configured schema: run \
                         `mz-wasm-sink resnapshot` to load it with that schema";
 
@@ -160,6 +163,18 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
         }
     }
 
+    /// Applies the schema at the start of a worker whose views wait for a refresh, because neither a
+    /// batch nor maintenance comes before that. It follows a commit, so a failure is only a warning.
+    pub(crate) fn update_schemas_before_refresh(&self) {
+        if let Err(error) = self.update_schemas() {
+            self.client.host().log(
+                Level::Warn,
+                "failed to update the schema; a restart or the next refresh tries again",
+                &[("error", &error.to_string())],
+            );
+        }
+    }
+
     /// Updates as many namespaces as maintenance has time for.
     pub(crate) fn update_schemas(&self) -> Result<(), Error> {
         let host = self.client.host();
@@ -224,12 +239,13 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
         })
     }
 
-    /// Whether `schema` has options that [`Self::lacks_schema`] cannot compare, and this instance has not
-    /// declared them in the namespace yet.
+    /// Whether there are options that [`Self::lacks_schema`] cannot compare, and this instance has not
+    /// declared them in the namespace yet. The defaults of a full-text index are unknown.
     fn may_lack_options(&self, namespace: &str) -> bool {
         let compared = ["type", "fuzzy", "regex", "glob", "filterable"];
         let mut options = self.config.schema.values().flat_map(Map::keys);
-        options.any(|option| !compared.contains(&option.as_str()))
+        (options.any(|option| !compared.contains(&option.as_str()))
+            || !self.config.full_text_search.is_empty())
             && !self.schemas.current.borrow().contains(namespace)
     }
 
@@ -250,11 +266,18 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
                 let is_on =
                     |option: &str| !matches!(stored[option], Value::Null | Value::Bool(false));
                 let differs = |option: &&str| entry[option].as_bool() == Some(!is_on(option));
-                ["fuzzy", "regex", "glob"].iter().any(differs)
+                let text_options = entry["full_text_search"].as_object();
+                let lacks = |(name, value): (&String, &Value)| {
+                    let stored = &stored["full_text_search"][name];
+                    !value.is_number() && stored != value
+                };
+                INDEXES.iter().any(differs)
+                    || text_options
+                        .is_some_and(|all| !is_on("full_text_search") || all.iter().any(lacks))
                     || (stored["filterable"].is_boolean() && differs(&"filterable"))
             })
         });
-        if !differs {
+        if !differs && !self.may_lack_options(namespace) {
             self.schemas.current.borrow_mut().insert(namespace.into());
         }
         differs

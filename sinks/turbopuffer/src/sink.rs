@@ -171,6 +171,8 @@ impl<H: Http + Clock + Log> Sink for Turbopuffer<H> {
         written?;
         if updates_schemas {
             self.continue_schema_updates();
+        } else if info.rows == 0 && info.upper > self.client.host().now_ms() {
+            self.update_schemas_before_refresh();
         }
         Ok(())
     }
@@ -219,6 +221,9 @@ impl<H: Http + Clock + Log> Target for Turbopuffer<H> {
 
     fn create(&mut self, view: usize, info: &Info, next: &str) -> Result<String, Error> {
         self.vector_sources[view] = self.prepare_snapshot(view)?;
+        for warning in self.snapshot_warnings(view) {
+            self.client.host().log(Level::Warn, &warning, &[]);
+        }
         let name = self.names[view].name(info, next);
         let message = if self.template().is_some() {
             self.register_incarnation(&self.tables[view], &name)?;

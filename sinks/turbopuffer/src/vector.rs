@@ -13,6 +13,10 @@ use crate::config::{Element, Vector, invalid};
 const MAX_DIMENSIONS: u32 = 10_752;
 pub(crate) const MAX_VECTORS: usize = 8;
 
+/// The number of terms that turbopuffer accepts in every sparse vector. Its documentation also names a
+/// higher limit, so a longer vector is sent, and blamed only if its row is refused.
+pub(crate) const MAX_SPARSE_TERMS: usize = 1024;
+
 const MAX_F16: f64 = 65_504.0;
 
 /// The [`parsed`] vectors of a chunk, by column and row.

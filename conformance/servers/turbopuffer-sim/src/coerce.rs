@@ -9,6 +9,8 @@ use crate::schema::{Attribute, Kind, Type};
 use crate::value::{EPOCH, Id, Value, parse_uuid};
 use crate::vector::decode_vector;
 
+const MAX_SPARSE_TERMS: usize = 1024;
+
 const MAX_ID_BYTES: usize = 64;
 
 /// Coerces all values of a column in place. Returns the longest value in bytes.
@@ -87,6 +89,11 @@ pub(crate) fn coerce(value: &mut Value, ty: Type) -> std::result::Result<(), Str
                 .map(drop)
                 .map_err(|_| "failed to parse as base64".to_owned()),
             Value::Sparse(weights) if ty == Type::Sparse => {
+                if weights.len() > MAX_SPARSE_TERMS {
+                    return Err(format!(
+                        "a sparse vector can have at most {MAX_SPARSE_TERMS} dimensions"
+                    ));
+                }
                 weights.iter_mut().try_for_each(|(_, weight)| {
                     *weight = round_to_f16(*weight);
                     weight

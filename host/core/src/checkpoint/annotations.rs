@@ -244,14 +244,12 @@ impl Annotations {
         now: &StoredSettings,
         view: &ViewIdentity,
     ) -> Vec<String> {
-        let mut names = changed(
-            &view.name,
-            self.settings.get(&view.name).unwrap_or(&Digests::new()),
-            &now.of_view(view),
-        );
+        let mut then = self.settings.get(&view.name).cloned().unwrap_or_default();
+        let is_comparable = now.adapt(self.paths.as_deref(), &mut then);
+        let mut names = changed(&view.name, &then, &now.of_view(view));
         // If the sink declares a different list of stored settings, their digests are not
         // comparable. Only the typed-values setting is independent of that list.
-        if self.paths != now.paths_digest() {
+        if !is_comparable {
             names.retain(|name| name == typed::SETTING);
         }
         names

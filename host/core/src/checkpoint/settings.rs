@@ -49,6 +49,8 @@ impl Affects {
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct StoredSettings {
     paths: BTreeSet<String>,
+    /// The paths that earlier versions of the component listed besides `paths`.
+    former_paths: BTreeSet<String>,
     values: Value,
     affects: BTreeMap<String, Affects>,
     /// The digests of additional settings that the host tracks although the sink does not declare
@@ -78,17 +80,18 @@ impl std::fmt::Debug for StoredSettings {
 
 impl StoredSettings {
     pub(crate) fn new(schema: &Value, settings: &Value) -> Self {
-        let paths = schema["mz:stored-settings"]
-            .as_array()
-            .into_iter()
-            .flatten()
-            .filter_map(Value::as_str);
-        let paths =
-            paths.filter(|path| path.len() <= MAX_PATH_BYTES && !path.contains(char::is_control));
+        let paths = |keyword: &str| {
+            let paths = schema[keyword].as_array().into_iter().flatten();
+            let paths = paths.filter_map(Value::as_str);
+            let paths = paths
+                .filter(|path| path.len() <= MAX_PATH_BYTES && !path.contains(char::is_control));
+            paths.take(MAX_PATHS).map(str::to_owned).collect()
+        };
         let mut values = settings.as_object().cloned().unwrap_or_default();
         values.retain(|name, value| schema["properties"][name]["default"] != *value);
         Self {
-            paths: paths.take(MAX_PATHS).map(str::to_owned).collect(),
+            paths: paths("mz:stored-settings"),
+            former_paths: paths("mz:former-stored-settings"),
             values: values.into(),
             affects: Affects::of_settings(schema),
             bound: Digests::new(),
@@ -216,6 +219,18 @@ impl StoredSettings {
     #[doc(hidden)]
     pub fn paths_digest(&self) -> Option<String> {
         (!self.paths.is_empty()).then(|| digest(&json!(self.paths)))
+    }
+
+    /// Removes from `digests` the paths that the component no longer lists, if that makes digests of
+    /// the list `paths` comparable with today's. Returns whether they are comparable.
+    pub(super) fn adapt(&self, paths: Option<&str>, digests: &mut Digests) -> bool {
+        let former = Vec::from_iter(self.paths.union(&self.former_paths));
+        if paths == Some(&digest(&json!(former))) {
+            digests
+                .retain(|path, _| self.paths.contains(path) || !self.former_paths.contains(path));
+            return true;
+        }
+        paths == self.paths_digest().as_deref()
     }
 
     pub(super) fn of_view(&self, view: &ViewIdentity) -> Digests {

@@ -199,6 +199,27 @@ fn only_settings_of_the_view_count_and_an_upgrade_changes_none() {
 }
 
 #[test]
+fn a_component_that_stops_tracking_one_setting_still_notices_the_others() {
+    let policy = |schema: Value, settings: Value| {
+        SchemaPolicy::declared(OnSchemaChange::Follow, &schema.to_string(), &settings)
+    };
+    let stored = stored(&policy(
+        json!({ "mz:stored-settings": ["a", "b"] }),
+        json!({ "b": 1 }),
+    ));
+    for (settings, expected) in [
+        (json!({ "b": 2 }), "resume"),
+        (json!({ "a": 1, "b": 1 }), "settings-changed"),
+    ] {
+        let schema = json!({ "mz:stored-settings": ["a"], "mz:former-stored-settings": ["b"] });
+        assert_eq!(
+            outcome(&policy(schema, settings), &stored, OLD, &config()),
+            expected
+        );
+    }
+}
+
+#[test]
 fn damaged_annotations_are_refused() {
     let mut stored = stored(&SchemaPolicy::following());
     for nonce in ["w-1 {", r#"w-1 {"settings":1}"#, "w-1 "] {

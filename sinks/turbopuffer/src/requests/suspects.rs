@@ -9,9 +9,11 @@
 //! | the server accepts a live row of the view | they become dead letters |
 //! | the batch ends, and the run has at most [`MAX_FINAL_RUN`] rows | they become dead letters |
 //! | the batch ends after a longer run, or the run exceeds [`MAX_RUN`] | the sink stops and hides nothing |
+//!
+//! A rejected row that exceeds a documented limit is no part of a run, because that limit is evidence.
 
 use mz_sink_guest::convergent::{Place, RejectedRow, Unsent};
-use mz_sink_guest::{Batch, Clock, Error, Http, Level, Log, Op};
+use mz_sink_guest::{Batch, Chunk, Clock, Error, Http, Level, Log, Op, Values};
 use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 
@@ -19,6 +21,9 @@ use super::recovery::unsent;
 use super::writes::{Content, Write, Writes};
 use crate::client::{Found, Rejection, Trouble};
 use crate::encode;
+use crate::schema::Table;
+use crate::types::Encoding;
+use crate::vector::{self, MAX_SPARSE_TERMS};
 
 /// The longest run that is blamed on the evidence of probes alone.
 const MAX_FINAL_RUN: usize = 32;
@@ -43,6 +48,24 @@ struct Suspect {
     timestamp: u64,
     rejection: Rejection,
     sent: Sent,
+    /// The attribute whose sparse vector has too many terms.
+    oversized: Option<String>,
+}
+
+fn oversized_vector(table: &Table, chunk: &Chunk, row: usize) -> Option<String> {
+    let mut sparse =
+        (table.attributes.iter()).filter(|it| matches!(it.encoding, Encoding::SparseVector));
+    let found = sparse.find(|attribute| {
+        let Values::Texts(texts) = chunk.columns()[attribute.column].values() else {
+            return false;
+        };
+        let weights = vector::sparse(&attribute.value_type, texts.get(row));
+        weights
+            .as_ref()
+            .and_then(Value::as_object)
+            .is_some_and(|terms| terms.len() > MAX_SPARSE_TERMS)
+    });
+    found.map(|attribute| attribute.name.clone())
 }
 
 /// What the server rejected.
@@ -63,16 +86,28 @@ impl Suspects {
 impl Suspect {
     fn dead_letter(&self) -> RejectedRow {
         let status = self.rejection.status;
+        let (category, message) = match &self.oversized {
+            Some(attribute) => (
+                "value-too-long",
+                format!(
+                    "attribute `{attribute}` has more than {MAX_SPARSE_TERMS} terms, and turbopuffer refuses it"
+                ),
+            ),
+            None => (
+                if status == 413 {
+                    "row-too-large"
+                } else {
+                    "refused"
+                },
+                format!(
+                    "turbopuffer returned {status} for this row: `mz-wasm-sink dlq show` prints its message"
+                ),
+            ),
+        };
         RejectedRow {
             position: self.position,
-            category: if status == 413 {
-                "row-too-large"
-            } else {
-                "refused"
-            },
-            message: format!(
-                "turbopuffer returned {status} for this row: `mz-wasm-sink dlq show` prints its message"
-            ),
+            category,
+            message,
             server_message: self.rejection.server_message.clone(),
         }
     }
@@ -103,9 +138,10 @@ impl<H: Http + Clock + Log> Writes<'_, H> {
             timestamp: chunk.timestamps()[index],
             rejection,
             sent,
+            oversized: oversized_vector(table, chunk, index).filter(|_| is_live),
         };
         let suspects = &mut self.suspects[chunk.view()];
-        if is_live {
+        if is_live && suspect.oversized.is_none() {
             suspects.run.push(suspect);
         } else {
             // A delete or tombstone needs no more evidence: its document must disappear in any
@@ -164,7 +200,11 @@ impl<H: Http + Clock + Log> Writes<'_, H> {
         for suspect in std::mem::take(&mut self.suspects[view].confirmed) {
             let place = &suspect.place;
             if let Sent::Row { tombstone } = &suspect.sent {
-                self.rejections[view].add(suspect.dead_letter(), place, batch)?;
+                if suspect.oversized.is_some() {
+                    suspect.dead_letter().reject(batch)?;
+                } else {
+                    self.rejections[view].add(suspect.dead_letter(), place, batch)?;
+                }
                 let Some(body) = tombstone else { continue };
                 match self.attempt(table, place, body) {
                     Ok(()) => continue,

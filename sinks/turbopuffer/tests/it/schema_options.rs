@@ -2,11 +2,13 @@
 #![allow(clippy::unwrap_used, reason = "only tests use it")]
 
 use mz_sink_guest::testing::{ChunkBatch, set_value_types};
-use mz_sink_guest::{ColumnType, Context, Diagnose, Maintain, PackedBytes, ReadBack, Sink, Values};
+use mz_sink_guest::{
+    ColumnType, Context, Diagnose, Info, Maintain, PackedBytes, ReadBack, Sink, Values,
+};
 use serde_json::{Value, json};
 use turbopuffer_sink::Turbopuffer;
 
-use crate::support::world::{SERVICE, World, as_snapshot, rows_at};
+use crate::support::world::{SERVICE, World, as_snapshot, rows_at, titled};
 use crate::support::*;
 
 /// The response to a query of the active namespace.
@@ -225,4 +227,163 @@ fn a_bytea_can_be_stored_as_bytes_and_read_back() {
         world.call("GET", &path, &json!({}))["schema"]["c"]["type"],
         "bytes"
     );
+}
+
+#[test]
+fn sparse_vectors_that_are_refused_for_their_length_are_dead_letters() {
+    let vector =
+        |terms: usize| Value::from_iter((0..terms).map(|term| (term.to_string(), 1))).to_string();
+    let (longest, long) = (vector(1024), vector(1025));
+    let world = with_column("jsonb", json!({"types": {"c": "{}f16"}}));
+    assert_eq!(load(&world, &[&*long; 40]).rejected.len(), 40);
+    assert!(load(&world, &[&*longest; 2]).rejected.is_empty());
+    let mut changes = rows_at(200, &[&*long; 40]);
+    world.run(&mut changes).unwrap();
+    assert_eq!(changes.rejected.len(), 40);
+    assert!(
+        changes.rejected[0]
+            .message
+            .contains("`c` has more than 1024 terms")
+    );
+    assert!(
+        world
+            .active()
+            .iter()
+            .all(|document| document["deleted"] == true)
+    );
+}
+
+#[test]
+fn a_full_text_index_changes_in_place_at_the_start_of_a_sink_that_awaits_a_refresh() {
+    let mut world = World::new(json!({}));
+    load(&world, &["walruses"]);
+    let (namespace, tomorrow) = (world.active_name(), NOW + 86_400_000);
+    let metadata = format!("/v2/namespaces/{namespace}/metadata");
+    for setting in [
+        json!(true),
+        json!({"stemming": true}),
+        json!(true),
+        json!(false),
+    ] {
+        world.settings["full_text_search"] = json!({"title": setting});
+        let (mut sink, stored) = world.open(titled());
+        let info = Info {
+            lower: tomorrow,
+            upper: tomorrow,
+            committed: Some(tomorrow),
+            ..Info::default()
+        };
+        let claim = format!("claim {setting}");
+        sink.write(&mut ChunkBatch::new(info, []), stored.as_deref(), &claim)
+            .unwrap();
+        let schema = world.call("GET", &metadata, &json!({}))["schema"].take();
+        let expected = if setting == false {
+            Value::Null
+        } else {
+            setting
+        };
+        assert_eq!(schema["title"]["full_text_search"], expected);
+        assert_eq!(world.open(titled()).0.diagnose().unwrap(), [""; 0]);
+    }
+    assert_eq!(world.namespaces(), [namespace]);
+}
+
+#[test]
+fn check_names_every_attribute_whose_options_are_refused_and_leaves_nothing() {
+    let mut world = World::embedding("turbopuffer");
+    let view = view(
+        "v",
+        1,
+        &[
+            ("id", ColumnType::Uint64),
+            ("title", ColumnType::Text),
+            ("n", ColumnType::Int64),
+        ],
+    );
+    world.settings["schema"] =
+        json!({"title": {"glbo": true}, "n": {"regex": true}, "meaning": {"ann": true}});
+    let error = world
+        .open(view.clone())
+        .0
+        .diagnose()
+        .unwrap_err()
+        .to_string();
+    for (finding, is_named) in [
+        ("`title` of `v`", true),
+        ("`n` of `v`", true),
+        ("in `schema`", true),
+        ("`meaning`", false),
+    ] {
+        assert_eq!(error.contains(finding), is_named, "{finding}: {error}");
+    }
+    world.settings["schema"] = json!({"title": {"glob": true}, "meaning": {"ann": true}});
+    assert_eq!(world.open(view).0.diagnose().unwrap(), [""; 0]);
+    assert_eq!(world.namespaces(), [""; 0]);
+}
+
+#[test]
+fn every_unusable_column_is_named_and_embed_is_left_to_transforms() {
+    let mut world = World::embedding("turbopuffer");
+    world.settings["schema"] = json!({"title": {"embed": {"model": "other"}}});
+    world.settings["types"] = json!({"typo": "int"});
+    let text = |name| (name, ColumnType::Text);
+    let context = Context {
+        sink_id: "sink-1".into(),
+        config: config(world.settings.clone()),
+        views: vec![titled(), view("w", 1, &["k", "deleted", "$x"].map(text))],
+    };
+    let error = Turbopuffer::open(&world, context)
+        .err()
+        .unwrap()
+        .to_string();
+    for finding in [
+        "`title` of `v`: use `transforms`",
+        "`deleted` of `w`",
+        "`$x` of `w`",
+        "`typo`",
+    ] {
+        assert!(error.contains(finding), "{finding}: {error}");
+    }
+}
+
+#[test]
+fn what_was_added_to_a_namespace_is_named_with_the_settings_that_keep_it() {
+    let mut world = World::new(json!({}));
+    load(&world, &["a"]);
+    let added = json!({"type": "string", "fuzzy": true, "full_text_search": {"stemming": true}});
+    let namespace = format!("/namespaces/{}", world.active_name());
+    world.call(
+        "POST",
+        &format!("/v2{namespace}"),
+        &json!({"schema": {"title": added}}),
+    );
+    world.call(
+        "PATCH",
+        &format!("/v1{namespace}/metadata"),
+        &json!({"pinning": {"replicas": 2}}),
+    );
+    let warnings = world.open(titled()).0.diagnose().unwrap();
+    let advice = warnings
+        .iter()
+        .map(|warning| warning.rsplit('`').nth(1).unwrap());
+    assert_eq!(
+        Vec::from_iter(advice),
+        [
+            r#"schema."title".full_text_search = { stemming = true }"#,
+            r#"schema."title".fuzzy = true"#,
+            "pinning = { replicas = 2 }",
+        ]
+    );
+    world.settings["schema"] =
+        json!({"title": {"fuzzy": true, "full_text_search": {"stemming": true}}});
+    world.settings["pinning"] = json!({"replicas": 2});
+    load(&world, &["a"]);
+    let metadata = world.call(
+        "GET",
+        &format!("/v2/namespaces/{}/metadata", world.active_name()),
+        &json!({}),
+    );
+    assert_eq!(metadata["schema"]["title"]["fuzzy"], true);
+    assert_eq!(metadata["pinning"]["replicas"], 2);
+    assert_eq!(world.open(titled()).0.diagnose().unwrap(), [""; 0]);
 }

@@ -166,3 +166,26 @@ async fn an_event_sink_follows_a_plain_view_of_constants_and_is_reset() {
     site.mirrored(&mut host).await;
     assert!(!host.output().contains("stands-still"), "{}", host.output());
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
+async fn turbopuffer_gets_an_index_for_a_scheduled_view_before_the_next_refresh() {
+    let site = Site::with_stock_flags(false).await;
+    site.recreate(DAILY).await;
+    let run = format!("run {}", site.turbopuffer());
+    site.command(&format!("{run} --once"), 0).await;
+    let get = async |path: &str| {
+        let url = format!("{}/v1/namespaces{path}", site.world.turbopuffer.url());
+        let response = reqwest::Client::new().get(url).bearer_auth(e2e::API_KEY);
+        let response = response.send().await.unwrap().error_for_status().unwrap();
+        response.json::<serde_json::Value>().await.unwrap()
+    };
+    let listed = get("?prefix=orders").await;
+    let namespace = listed["namespaces"][0]["id"].as_str().unwrap();
+    let mut host = site.start(&format!("{run} --set sink.full_text_search.v=true"));
+    host.until("an index in the same namespace", async |_| {
+        let metadata = get(&format!("/{namespace}/metadata")).await;
+        !metadata["schema"]["v"]["full_text_search"].is_null()
+    })
+    .await;
+}

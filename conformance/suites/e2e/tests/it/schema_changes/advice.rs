@@ -121,7 +121,7 @@ const POSTGRES: &[&[Action]] = &[
 #[rustfmt::skip]
 const TURBOPUFFER: &[&[Action]] = &[
     &[Sink("types.n = 'string'\nrename.v = 'w'"), Stops("settings-changed", "sink.rename, sink.types"), AdvisedCommand],
-    &[Sink("full_text_search.v = true"), Stops("settings-changed", "full_text_search"), AdvisedCommand],
+    &[Sink("full_text_search.v = { stemming = true }")],
     &[Http("DELETE", "/ACTIVE", "{}"), Stops("no-namespace", "delete document"), DELETE_DOCUMENT],
     &[Http("POST", "/checkpoints", r#"{"patch_rows": [{"id": "e2e", "digest": "x"}]}"#),
       Stops("damaged-checkpoint", "delete it"), DELETE_DOCUMENT],
