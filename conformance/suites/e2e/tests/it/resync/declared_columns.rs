@@ -85,7 +85,7 @@ async fn other_columns_may_change_but_a_declared_one_stops_the_sink_before_it_wr
     ] {
         for expected in [
             "the column \"v\" is missing",
-            "total is text, but the sink declares numeric",
+            "\"total\" is text, but the sink declares numeric",
         ] {
             assert!(output.contains(expected), "{output}");
         }
