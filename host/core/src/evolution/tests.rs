@@ -358,7 +358,7 @@ fn the_warning_names_only_columns_that_the_switch_would_change() {
         assert_eq!(warning.is_some(), expected.is_some(), "{setting:?}");
         if let Some((warning, remedy)) = warning.zip(expected) {
             assert!(
-                warning.contains("gets doc, ids in") && warning.contains(remedy),
+                warning.contains(r#"gets "doc", "ids" in"#) && warning.contains(remedy),
                 "{warning}"
             );
         }
