@@ -7,10 +7,10 @@ use crate::changes::Change;
 use crate::form::Form;
 use crate::table::{Column, Source, Table};
 
-/// What comes before all rows: the signature, no flags, and no extension.
+/// The header of a binary COPY: the signature, no flags, and no extension.
 pub(crate) const HEADER: &[u8] = b"PGCOPY\n\xff\r\n\0\0\0\0\0\0\0\0\0";
 
-/// What comes after all rows.
+/// The trailer of a binary COPY.
 pub(crate) const END: [u8; 2] = (-1_i16).to_be_bytes();
 
 /// Days from 1970-01-01 to 2000-01-01, where PostgreSQL begins to count.

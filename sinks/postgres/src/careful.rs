@@ -69,7 +69,7 @@ pub(crate) fn write<T: Transaction, B: Batch>(
     }
 }
 
-/// What earlier transactions for this batch have found out.
+/// The results of earlier transactions for this batch.
 #[derive(Default)]
 struct History {
     /// The positions of the rows that the database has refused.

@@ -210,7 +210,7 @@ pub(crate) struct Relation {
     pub references: Vec<Reference>,
     /// Its partitions, including those that this worker has seen removed and not replaced.
     pub partitions: Vec<Partition>,
-    /// What the checkpoint table records about its soft deletes.
+    /// The record of its soft deletes in the checkpoint table.
     #[serde(skip)]
     pub soft_delete_record: Option<SoftDeleteRecord>,
 }
@@ -310,7 +310,7 @@ pub(crate) struct Type {
 }
 
 impl Type {
-    /// What follows the name of the type in SQL.
+    /// The suffix of an array type in SQL, or an empty string.
     pub fn brackets(&self) -> &'static str {
         if self.is_array { "[]" } else { "" }
     }

@@ -1,4 +1,4 @@
-//! What the rows of a chunk do to their table.
+//! Classifies the rows of a chunk as puts, deletes or refused rows.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -229,7 +229,7 @@ impl Suspects {
         Suspects { columns }
     }
 
-    /// What is wrong with a row.
+    /// Returns the first reason why a row cannot be stored.
     fn first(&self, chunk: &Chunk, row: usize) -> Option<Refused> {
         let suspect = self
             .columns

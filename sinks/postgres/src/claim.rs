@@ -18,7 +18,7 @@ use crate::table::Table;
 use crate::work::{Stop, Work};
 use crate::{former, mark};
 
-/// What a write does to become the owner of a table.
+/// The steps with which a write makes the sink the owner of a table.
 pub(crate) struct Claim {
     name: String,
     /// The other sinks whose checkpoints covered the table when the claim was checked.

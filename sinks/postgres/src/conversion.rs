@@ -23,7 +23,7 @@ pub(crate) struct Conversion {
     is_key: bool,
 }
 
-/// What it means that a stored value equals the one that was sent.
+/// The rule by which a stored value equals the one that was sent.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Equality {
     /// They are the same string.
@@ -154,7 +154,7 @@ impl Conversion {
         }
     }
 
-    /// What `verify` must do to both sides before it compares them; see `wit/README.md`.
+    /// The normalization that `verify` applies to both sides before it compares them; see `wit/README.md`.
     pub fn normalization(&self) -> Option<&'static str> {
         match (&self.equality, self.target.name.as_str()) {
             (Equality::Number, _) if self.is_float32() => Some("float32"),

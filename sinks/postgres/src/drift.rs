@@ -126,21 +126,24 @@ impl<H: Postgres + Log> TableSink<H> {
         self.mark_recreated(expected)?;
         let advances = info.committed.is_some_and(|frontier| info.upper > frontier);
         let is_behind = |view: &&usize| advances && !info.snapshot_of.contains(&(**view as u32));
-        let Some(view) = self.recreated.iter().find(is_behind) else {
-            return Ok(());
-        };
-        let table = &self.tables[*view];
-        if let Some(column) = self.relations[*view].lost_soft_delete_column() {
-            return Err(self.marks_lost(table, column));
+        let behind = self.recreated.iter().find(is_behind);
+        behind.map_or(Ok(()), |view| Err(self.needs_snapshot(*view)))
+    }
+
+    /// The error for a view that is among the `recreated` ones.
+    pub(crate) fn needs_snapshot(&self, view: usize) -> Error {
+        let table = &self.tables[view];
+        if let Some(column) = self.relations[view].lost_soft_delete_column() {
+            return self.marks_lost(table, column);
         }
-        Err(changed(&format!(
+        changed(&format!(
             "{} or one of its columns or partitions was dropped and created again, so earlier data \
-             may be missing. Use `mz-wasm-sink resnapshot` to fill it. If it has all its data, run \
+             may be missing. To fill it, use `mz-wasm-sink resnapshot`. If it has all its data, run \
              DELETE FROM {} WHERE sink_id = '{}'",
             table.sql,
             self.checkpoint.table,
             self.checkpoint.marker(&table.name).replace('\'', "''")
-        )))
+        ))
     }
 
     fn mark_recreated(&self, expected: Option<&str>) -> Result {

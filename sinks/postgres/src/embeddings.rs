@@ -53,6 +53,8 @@ impl<H: Postgres + Log + Http + Clock + Clone> StoresEmbeddings for TableSink<H>
 
     fn diagnose_target(&mut self) -> Result<Vec<String>> {
         self.check_new_tables()?;
+        let stored = self.checkpoint()?;
+        (0..self.views.len()).try_for_each(|at| self.check_next_write(at, stored.as_deref()))?;
         let triggers = self.tables.iter().zip(&self.relations);
         let triggers = triggers.filter_map(fit::trigger_warning);
         self.plan_soft_deletes()?;

@@ -58,7 +58,7 @@ pub(crate) fn check(
     Ok(())
 }
 
-/// What a batch can do to the values that a foreign key refers to.
+/// The ways in which a batch can change the values that a foreign key refers to.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Referenced {
     /// The values stay as long as their row does.

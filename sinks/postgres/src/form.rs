@@ -1,4 +1,4 @@
-//! What each Materialize type is in PostgreSQL, and how its values are written there and read back.
+//! Maps each Materialize type to a PostgreSQL type, and converts its values in both directions.
 
 use std::borrow::Cow;
 

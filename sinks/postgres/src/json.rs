@@ -46,7 +46,8 @@ pub(crate) fn write(json: &RawValue, out: &mut String) -> Result<(), serde_json:
                     && !members.is_sorted_by(|a, b| a.0 < b.0)
                 {
                     let sorted = sorted_members(&members, out);
-                    out.replace_range(start.., &sorted);
+                    out.truncate(start);
+                    out.push_str(&sorted);
                 }
             }
             _ => {}
@@ -80,7 +81,7 @@ pub(crate) fn nul_escape(json: &str) -> Option<usize> {
         if json[at..].starts_with("\\u0000") {
             return Some(at);
         }
-        // What follows a backslash has one byte.
+        // The character after a backslash has one byte.
         at += 2;
     }
     None

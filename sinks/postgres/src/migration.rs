@@ -63,19 +63,7 @@ impl<H: Postgres + Log> TableSink<H> {
             if !has_changed && !has_types && !reuses_kept && self.missing.is_none() {
                 continue;
             }
-            let planner = Planner {
-                config: &self.config,
-                settings,
-                view,
-                table,
-                former: former.as_ref(),
-                model: self.model(table)?,
-                found: &self.relations[at],
-                relation: &mut relations[at],
-                holds: &|query| self.holds(Statement::new(query)),
-                statements: Vec::new(),
-            };
-            tables[at].ddl = planner.plan()?;
+            tables[at].ddl = self.plan_table(at, table, former.as_ref(), &mut relations[at])?;
             let table = &mut tables[at];
             if let Some(ddl) = &mut table.ddl {
                 if !self.relations[at].exists() {
@@ -90,6 +78,50 @@ impl<H: Postgres + Log> TableSink<H> {
         }
         if tables.iter().any(|table| table.ddl.is_some()) {
             self.adopt(tables, relations, &[])?;
+        }
+        Ok(())
+    }
+
+    /// Plans the DDL for the view `at`, and applies it to `relation`, which is a copy of its catalog entry.
+    pub(crate) fn plan_table(
+        &self,
+        at: usize,
+        table: &Table,
+        former: Option<&StoredView>,
+        relation: &mut Relation,
+    ) -> Result<Option<Ddl>> {
+        let view = &self.views[at];
+        let planner = Planner {
+            config: &self.config,
+            settings: self.config.table(&view.name),
+            view,
+            table,
+            former,
+            model: self.model(table)?,
+            found: &self.relations[at],
+            relation,
+            holds: &|query| self.holds(Statement::new(query)),
+            statements: Vec::new(),
+        };
+        planner.plan()
+    }
+
+    /// Returns the error with which the sink would refuse the next batch of a view, or its new key.
+    pub(crate) fn check_next_write(&self, at: usize, stored: Option<&str>) -> Result {
+        let view = &self.views[at];
+        self.check_archive_key(at)?;
+        let former = StoredView::find(stored, &view.name);
+        if self.recreated.contains(&at)
+            && former
+                .as_ref()
+                .is_some_and(|former| former.is_current(view))
+        {
+            return Err(self.needs_snapshot(at));
+        }
+        if let Some(former) = former.filter(|former| !former.has_key_of(view)) {
+            let (table, mut relation) =
+                (Table::new(&self.config, view)?, self.relations[at].clone());
+            self.plan_table(at, &table, Some(&former), &mut relation)?;
         }
         Ok(())
     }

@@ -42,7 +42,7 @@ WHERE k.conrelid = to_regclass($1) AND k.contype = 'p' AND d.deptype = 'n'";
 
 const IN_VIEW: &str = "replace NULL in the view, for example with COALESCE";
 
-/// What one write does about a NULL in a key that cannot hold it.
+/// The decision of one write about a NULL in a key that cannot hold it.
 #[derive(Debug, Clone)]
 pub(crate) enum NullKey {
     /// The schema change of the snapshot creates the unique constraint with this name.
@@ -119,7 +119,7 @@ impl<H: Postgres + Log> TableSink<H> {
         Ok(dependents.text().map(needed))
     }
 
-    /// What the current write does about a NULL in the key of a view, as far as that is known. It is known
+    /// The decision of the current write about a NULL in the key of a view, as far as that is known. It is known
     /// in advance for a constraint of the user, where an abandoned write could use up serial ids.
     pub(crate) fn null_key(&self, view: usize) -> Option<NullKey> {
         let (table, found) = (&self.tables[view], &self.relations[view]);

@@ -1,4 +1,4 @@
-//! What it means that the database refuses a statement.
+//! Classifies the database's refusals, and words them as errors.
 //!
 //! No text here may have a row value. The server puts values only into the details, which the host
 //! leaves out, but a trigger of the user's own may put anything into its message.

@@ -28,7 +28,7 @@ pub struct TableSink<H> {
     pub(crate) config: Settings,
     pub(crate) views: Vec<View>,
     pub(crate) tables: Vec<Table>,
-    /// What the catalog had for each table when it was checked.
+    /// The catalog entry of each table, as of its last check.
     pub(crate) relations: Vec<Relation>,
     /// The views whose tables have lost their data and need a snapshot.
     pub(crate) recreated: BTreeSet<usize>,
@@ -42,7 +42,7 @@ pub struct TableSink<H> {
     pub(crate) postponed: Option<Error>,
     /// Whether a write has claimed, altered or removed a table, so that `relations` is outdated.
     pub(crate) has_altered: bool,
-    /// What the current write does about NULL in keys, by view.
+    /// The decisions of the current write about NULL in keys, by view.
     pub(crate) null_keys: BTreeMap<usize, NullKey>,
     /// Whether the server has refused a [bulk] write, so that this instance attempts no more.
     avoids_bulk: bool,
@@ -125,9 +125,9 @@ impl<H: Postgres + Log> Sink for TableSink<H> {
         self.obstacle = None;
         let has_data = ownership::has_data(&info);
         self.null_keys.clear();
-        // Each table may need a further attempt for its key, and two for soft deletes.
+        // Each table may need a further attempt for its key, and three for soft deletes.
         let (mut reloads, mut own_changes) = (0, 0);
-        while reloads < MAX_RELOADS && own_changes <= 3 * self.tables.len() + MAX_RELOADS {
+        while reloads < MAX_RELOADS && own_changes <= 4 * self.tables.len() + MAX_RELOADS {
             if self.is_migrating() || self.has_altered || self.missing.is_some() {
                 let stored = self.prepare(new_tables(&self.config, &self.views)?)?;
                 if stored.as_deref() != expected {
@@ -135,6 +135,12 @@ impl<H: Postgres + Log> Sink for TableSink<H> {
                 }
             }
             let claims = self.check_ownership(&info, expected, next)?;
+            // A run without new data restores the mark too.
+            if let Some((view, restore)) = self.lost_mark() {
+                self.alter_before_write(view, vec![restore], expected)?;
+                own_changes += 1;
+                continue;
+            }
             if has_data && let Some((view, statements)) = self.next_soft_delete_change()? {
                 // The change hides that a column was dropped, so the marker must be stored first.
                 self.require_snapshots(&info, expected)?;

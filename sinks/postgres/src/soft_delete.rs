@@ -111,7 +111,7 @@ impl Table {
         Some(format!("{} = NULL", self.soft_delete.as_ref()?.sql))
     }
 
-    /// What to append to a condition, so that it holds only for a row `t` without a mark.
+    /// The suffix that restricts a condition to a row `t` without a mark.
     pub fn and_is_live(&self) -> String {
         let live = |column: &SoftDelete| format!(" AND t.{} IS NULL", column.sql);
         self.soft_delete.as_ref().map(live).unwrap_or_default()
@@ -138,13 +138,7 @@ impl<H: Postgres + Log> TableSink<H> {
             }
             if let Some(wanted) = table.soft_delete.as_ref().filter(|_| found.exists()) {
                 match found.column(&wanted.name) {
-                    Some(column) if mark::is_soft_delete(column) => {}
-                    // The comment was replaced. The record suffices if the role may not restore the mark.
-                    Some(column) if found.marks_deletes_in(column) => {
-                        let comment = column.comment.as_deref();
-                        let restore = mark::set_soft_delete(&table.sql, &column.name, comment);
-                        statements.extend(found.is_owned.then_some(restore));
-                    }
+                    Some(column) if found.marks_deletes_in(column) => {}
                     Some(column) => statements.push(self.take_column(table, column)?),
                     None => {
                         let (table_sql, name) = (&table.sql, &wanted.sql);
@@ -157,6 +151,22 @@ impl<H: Postgres + Log> TableSink<H> {
             planned = planned.or((!statements.is_empty()).then_some((view, statements)));
         }
         Ok(planned)
+    }
+
+    /// Returns the first view whose column for soft deletes has lost the mark in its comment, with the
+    /// statement that restores it. The record suffices if the role does not own the table.
+    pub(crate) fn lost_mark(&self) -> Option<(usize, String)> {
+        let mut tables = self.tables.iter().zip(&self.relations).enumerate();
+        tables.find_map(|(view, (table, found))| {
+            let column = found.column(&table.soft_delete.as_ref()?.name)?;
+            // A mark on a column that was created again would hide the loss of the old one.
+            let is_lost = found.marks_deletes_in(column)
+                && !mark::is_soft_delete(column)
+                && found.lost_soft_delete_column().is_none();
+            let restore =
+                || mark::set_soft_delete(&table.sql, &column.name, column.comment.as_deref());
+            (is_lost && found.is_owned).then(|| (view, restore()))
+        })
     }
 
     fn take_column(&self, table: &Table, column: &Column) -> Result<String> {

@@ -10,10 +10,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::catalog::{Column, Relation};
 use crate::checkpoint::Checkpoint;
-use crate::mark;
 use crate::names::{literal, quoted};
 use crate::sink::TableSink;
 use crate::table::Table;
+use crate::{mark, staging};
 
 /// How the deleted rows of a table are marked.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -94,19 +94,13 @@ fn row_id(table: &str) -> String {
 
 impl<H: Postgres + Log> TableSink<H> {
     /// Returns the first view whose table or record has to change before rows are written, with the
-    /// statements. Fails if a changed key would let rows of the view overwrite other, marked rows.
+    /// statements. Fails if a changed key would let rows of the view overwrite other rows.
     pub(crate) fn next_soft_delete_change(&self) -> Result<Option<(usize, Vec<String>)>> {
         if let Some(planned) = self.plan_soft_deletes()? {
             return Ok(Some(planned));
         }
         for (at, (table, found)) in self.tables.iter().zip(&self.relations).enumerate() {
-            let (view, setting) = (&self.views[at], table.soft_delete.as_ref());
-            let column = setting.and_then(|setting| found.column(&setting.name));
-            let wanted = column.map(|column| SoftDeleteRecord {
-                column: column.name.clone(),
-                number: column.number,
-                key: Vec::from_iter(view.key.iter().map(|at| view.columns[*at].name.clone())),
-            });
+            let wanted = self.wanted_record(at);
             if wanted == found.soft_delete_record {
                 continue;
             }
@@ -114,24 +108,58 @@ impl<H: Postgres + Log> TableSink<H> {
                 let remove = self.checkpoint.remove_soft_deletes(&table.name);
                 return Ok(Some((at, vec![remove])));
             };
+            self.check_archive_key(at)?;
             let set = self.checkpoint.set_soft_deletes(&table.name, &wanted)?;
-            if let Some(old) = &found.soft_delete_record
-                && !old.stays_distinct_under(&wanted.key)
-                && self.has_marked_rows(&table.sql, found)?
-            {
-                return Err(key_changed(table, &wanted, &set));
-            }
             return Ok(Some((at, vec![set])));
         }
         Ok(None)
+    }
+
+    /// The record that agrees with the settings. `None` if the table has no column for soft deletes.
+    fn wanted_record(&self, at: usize) -> Option<SoftDeleteRecord> {
+        let (view, setting) = (&self.views[at], self.tables[at].soft_delete.as_ref()?);
+        let column = self.relations[at].column(&setting.name)?;
+        Some(SoftDeleteRecord {
+            column: column.name.clone(),
+            number: column.number,
+            key: Vec::from_iter(view.key.iter().map(|at| view.columns[*at].name.clone())),
+        })
+    }
+
+    /// Refuses a new key under which a row of the view could overwrite a different one. Unmarked rows are
+    /// at risk too, because they may have left the view since the last commit.
+    pub(crate) fn check_archive_key(&self, at: usize) -> Result {
+        let table = &self.tables[at];
+        let (Some(old), Some(wanted)) = (
+            &self.relations[at].soft_delete_record,
+            self.wanted_record(at),
+        ) else {
+            return Ok(());
+        };
+        if old.stays_distinct_under(&wanted.key)
+            || !self.holds(Statement::new(staging::has_rows(table)))?
+        {
+            return Ok(());
+        }
+        let message = format!(
+            "the table {} keeps rows that were stored under another key. If one of them has left the view, a \
+             different row with the same ({}) would overwrite it for good. Restore the key, or set another \
+             `name` in [sink.tables.{:?}] to leave this table as it is. To allow that its rows are \
+             overwritten, run {}",
+            table.sql,
+            table.key_sql(),
+            table.view,
+            self.checkpoint.set_soft_deletes(&table.name, &wanted)?
+        );
+        Err(Error::permanent("marked-rows", message))
     }
 
     /// The error for a table that needs a snapshot because its `column` for soft deletes was dropped.
     pub(crate) fn marks_lost(&self, table: &Table, column: &str) -> Error {
         let message = format!(
             "the column {} of the table {} was dropped, so the rows that it marked as deleted look like rows \
-             of the view. Use `mz-wasm-sink resnapshot`, which marks them again if `soft_delete_column` is \
-             set, and otherwise deletes them. If no row was marked, run {} OR sink_id = {}",
+             of the view. To correct that, use `mz-wasm-sink resnapshot`, which marks them again if \
+             `soft_delete_column` is set, and otherwise deletes them. If no row was marked, run {} OR sink_id = {}",
             quoted(column),
             table.sql,
             self.checkpoint.remove_soft_deletes(&table.name),
@@ -139,17 +167,4 @@ impl<H: Postgres + Log> TableSink<H> {
         );
         Error::permanent("table-changed", message)
     }
-}
-
-fn key_changed(table: &Table, wanted: &SoftDeleteRecord, accept: &str) -> Error {
-    let message = format!(
-        "the table {0} has rows that were marked as deleted under another key, and a different row with the \
-         same ({1}) would overwrite one of them for good. Restore the key, or copy those rows to another \
-         table and purge them with DELETE FROM {0} WHERE {2} IS NOT NULL. To keep them here and allow that \
-         they are overwritten, run {accept}",
-        table.sql,
-        table.key_sql(),
-        quoted(&wanted.column)
-    );
-    Error::permanent("marked-rows", message)
 }

@@ -44,7 +44,7 @@ pub(crate) struct Table {
     pub has_triggers: bool,
     /// Indexes of the columns that identify a row.
     pub key: Vec<usize>,
-    /// What to do about a NULL that the key cannot hold. `None` until that is decided.
+    /// The handling of a NULL that the key cannot hold. `None` until that is decided.
     pub null_key: Option<NullKey>,
     /// Whether the view has no key, so that equal rows are counted.
     pub is_counted: bool,

@@ -1,4 +1,4 @@
-//! What an operator should know about a server before a sink writes to it.
+//! The properties of a server that an operator should know before a sink writes to it.
 
 use super::client::PostgresClient;
 use super::error::PostgresError;

@@ -53,7 +53,7 @@ fn over() -> PostgresError {
     PostgresError::Invalid(text.into())
 }
 
-/// What the host functions borrow from an instance.
+/// The parts of an instance that the host functions borrow.
 pub(crate) struct PostgresHost<'a> {
     pub(crate) client: &'a PostgresClient,
     pub(crate) transactions: &'a mut Transactions,

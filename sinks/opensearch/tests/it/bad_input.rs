@@ -402,6 +402,11 @@ fn a_null_in_a_key_is_rejected_and_long_keys_stay_different() {
         .write(Some(300), &[], [chunk])
         .expect("the other row");
     assert_eq!(worker.rejected[0].category, "null-key");
+    let message = &worker.rejected[0].message;
+    assert!(
+        message.contains("`k` of `v` is NULL") && message.contains("COALESCE"),
+        "{message}"
+    );
     assert!(search.seen("docs").contains_key("null"));
 }
 

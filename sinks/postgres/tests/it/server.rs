@@ -22,7 +22,7 @@ pub static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| Runtime::new().unwrap()
 #[derive(Clone)]
 pub struct Server {
     pub url: String,
-    /// What was called, each of which is one round trip.
+    /// The calls so far, each of which is one round trip.
     pub calls: Arc<Mutex<Vec<&'static str>>>,
     /// The log lines of the sink.
     pub logs: Arc<Mutex<Vec<String>>>,

@@ -303,6 +303,7 @@ fn a_column_of_marks_that_is_dropped_between_two_runs_needs_a_snapshot() {
         let mut world = archive();
         world.run(&format!("ALTER TABLE t {change}"));
         world.config = config;
+        assert_eq!(permanent(diagnose(&world).map(drop)).0, "table-changed");
         for _ in 0..2 {
             world.start().unwrap();
             let (code, text) = permanent(world.write(&["0 + 3|c"]));
@@ -355,12 +356,14 @@ fn a_replaced_comment_gets_its_mark_back_if_the_role_owns_the_table() {
             world.disown();
         }
         world.start().unwrap();
-        world.write(&["0 + 3|c"]).unwrap();
-        assert_eq!(world.query(ALL), ["1|a|f", "2|b|t", "3|c|f"]);
+        // A run without new data only takes an epoch.
+        world.commit_with(&[], Vec::new(), 0).unwrap();
         assert_eq!(
             world.query("SELECT col_description('t'::regclass, 3)"),
             [comment]
         );
+        world.write(&["0 + 3|c"]).unwrap();
+        assert_eq!(world.query(ALL), ["1|a|f", "2|b|t", "3|c|f"]);
     }
 }
 
@@ -424,6 +427,15 @@ fn a_changed_key_overwrites_a_marked_row_only_with_the_consent_of_the_user() {
         assert_eq!(world.query(ALL), ["1|a|t", "5|b|f"]);
     }
 
+    // The row 2 has left the view while the sink was stopped, so it has no mark yet.
+    let mut world = deployed(t(COLUMNS), soft(), &["0 + 1|a", "0 + 2|b"]);
+    world.views = vec![view("t", COLUMNS, &["v"])];
+    assert_eq!(permanent(diagnose(&world).map(drop)).0, "marked-rows");
+    assert_eq!(permanent(world.deploy(&["0 + 5|b"])).0, "marked-rows");
+    world.config["tables"]["t"]["name"] = "u".into();
+    world.deploy(&["0 + 5|b"]).unwrap();
+    assert_eq!(world.query(ALL), ["1|a|f", "2|b|f"]);
+
     // Rows that differ in `id` also differ in a key that includes it.
     let mut world = archive();
     world.views = vec![view("t", COLUMNS, &["v", "id"])];
@@ -452,7 +464,12 @@ fn only_the_user_deletes_rows_that_have_no_value_for_a_new_key() {
     ] {
         let mut world = deployed(t(COLUMNS), soft(), &rows);
         world.views = vec![view("t", columns, key)];
+        if !key.is_empty() {
+            world.accept_new_key(snapshot);
+        }
         let (code, text) = permanent(world.deploy(snapshot));
+        assert_eq!(permanent(diagnose(&world).map(drop)).1, text);
+        assert!(!text.contains("(NULL"), "{text}");
         assert_eq!((&*code, world.query(ALL).len()), ("ddl-refused", 3));
         world.follow_advice(&text);
         world.deploy(snapshot).unwrap();

@@ -63,6 +63,19 @@ async fn rows_are_plain_strings_and_hashes_that_verify_reads_back() {
         ),
         (3, 1)
     );
+    let message = format!("the key column `k` of `{json}` is NULL");
+    assert!(
+        letters.contains(&message) && letters.contains("replace NULL in the view"),
+        "{letters}"
+    );
+    sql(
+        &redis,
+        &tables[0],
+        r"UPDATE $t SET k = '\x63' WHERE k IS NULL",
+    )
+    .await;
+    redis.committed(&tables[0], &mut host).await.unwrap();
+    assert_eq!(node.query::<u64>(&["EXISTS", "j:c"]).await.unwrap(), 1);
 
     sql(
         &redis,
