@@ -36,6 +36,10 @@ const EXTRA: &str = "mz:extra";
 /// appears in the first row of a page.
 const REFERENCED: &str = "mz:referenced";
 
+/// The name of the JSON member that lists the target's triggers which can change a row as it is
+/// written. It appears in the first row of a page.
+const TRIGGERS: &str = "mz:triggers";
+
 /// A row encoded for comparison. Each value is in text form, after a 4-byte length prefix.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Row {
@@ -61,6 +65,7 @@ pub struct Form {
     normalizations: BTreeMap<String, Vec<Normalization>>,
     expiry: Option<Expiry>,
     is_referenced: bool,
+    triggers: Vec<String>,
     /// For each entry of `columns`, its type if the sink reads it back as typed JSON, or `None` if
     /// the sink reads it back in text form.
     types: Vec<Option<Type>>,
@@ -136,6 +141,9 @@ impl Form {
             types,
             deletes_rejected: rows.first().and_then(|row| row.get(REJECTED, 0))
                 == Some("\"absent\""),
+            triggers: (rows.first().and_then(|row| row.get(TRIGGERS, 0)))
+                .and_then(|names| serde_json::from_str(names).ok())
+                .unwrap_or_default(),
             is_referenced: rows.first().and_then(|row| row.get(REFERENCED, 0)) == Some("true"),
             normalizations,
             expiry: expiry.and_then(|json| Expiry::parse(view, json)),
@@ -164,6 +172,12 @@ impl Form {
     #[doc(hidden)]
     pub fn is_referenced(&self) -> bool {
         self.is_referenced
+    }
+
+    /// Returns the names of the target's triggers that can change a row as it is written.
+    #[doc(hidden)]
+    pub fn triggers(&self) -> &[String] {
+        &self.triggers
     }
 
     /// Returns whether rows are identified by a key (upsert envelope) rather than by all their

@@ -70,6 +70,8 @@ pub(crate) fn stack(error: &wasmtime::Error) -> Option<String> {
 #[derive(Default)]
 pub(crate) struct Evidence {
     pub(crate) responses: Responses,
+    /// The key of the row at which the call has failed.
+    pub(crate) row: Option<String>,
     pub(crate) exception: Option<String>,
     pub(crate) stack: Option<String>,
 }
@@ -101,7 +103,8 @@ impl Evidence {
             .map(|it| clean(&it.origin, MAX_NAME_BYTES));
         let has_response = response.as_ref().is_some_and(|it| it.status.is_some());
         let has_exception = exception.is_some();
-        let trace: Vec<_> = self.exception.into_iter().chain(self.stack).collect();
+        let has_row = self.row.is_some();
+        let trace = Vec::from_iter([self.row, self.exception, self.stack].into_iter().flatten());
         let command = recorder.failed(CallFailure {
             call,
             code: failure.code.clone(),
@@ -110,6 +113,7 @@ impl Evidence {
             trace: (!trace.is_empty()).then(|| trace.join("\n")),
         });
         let pointer = match (origin, command) {
+            (_, Some(command)) if has_row => format!("The key of the row is shown by `{command}`"),
             (Some(origin), Some(command)) if has_response => {
                 format!("The response of {origin} is shown by `{command}`")
             }

@@ -28,6 +28,7 @@ mod convert;
 mod engine;
 mod error;
 mod failed_call;
+mod findings;
 mod host;
 pub mod interpose;
 mod json_size;
@@ -53,6 +54,8 @@ pub use engine::{Engine, EngineOptions, TICK};
 pub use error::LoadError;
 #[doc(hidden)]
 pub use failed_call::{CallFailure, FailureRecorder};
+#[doc(hidden)]
+pub use findings::{SinkFinding, SinkFindings};
 pub use host::{Counts, HostState, Reporter, Weigher};
 #[doc(hidden)]
 pub use host::{

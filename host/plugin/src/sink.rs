@@ -19,6 +19,7 @@ use crate::capability::Capabilities;
 use crate::component::{Instance, SinkComponent};
 use crate::convert::{self, host_failure};
 use crate::failed_call::FailureRecorder;
+use crate::findings::SinkFindings;
 use crate::host::{Account, Counts};
 use crate::interpose::Interposer;
 use crate::limits::{Exceeded, Limit, Limits, Usage};
@@ -124,6 +125,12 @@ impl PluginSink {
         self.account.usage.clone()
     }
 
+    /// The problems that the sink reports about its target. Internal.
+    #[doc(hidden)]
+    pub fn findings(&self) -> SinkFindings {
+        SinkFindings(self.account.clone())
+    }
+
     /// Makes the target ready and returns the stored checkpoint. Makes an instance if there is
     /// none.
     ///
@@ -184,6 +191,7 @@ impl PluginSink {
         next: String,
     ) -> Result<(), SinkError> {
         self.renew(expected.as_deref()).await?;
+        self.findings().log_warnings();
         let (mut instance, clocks) = self.begin_call()?;
         instance.store.data_mut().set_next_checkpoint(&next);
         let has_effects = rows.info().rows > 0 || !rows.info().snapshot_of.is_empty();

@@ -111,6 +111,12 @@ async fn verify_and_repair(target: &mut Target, arguments: &Arguments) -> Result
     }
     if !arguments.repair && !arguments.dry_run {
         let failure = Failure::failed("different", "the target differs from its view");
+        if has_triggers(&views) {
+            return Err(failure.advise(
+                "if a trigger sets a column that differs, leave that column out of the view, or make the \
+                 trigger skip the sink's role. Otherwise use --repair to correct it",
+            ));
+        }
         return Err(failure
             .advise("check for other writers and duplicate keys, and use --repair to correct it"));
     }
@@ -131,10 +137,16 @@ async fn verify_and_repair(target: &mut Target, arguments: &Arguments) -> Result
         .all(|view| view.is_right || view.awaits_refresh)
     {
         failure.map_message(|message| Unrepaired::AwaitsRefresh.advise(message))
+    } else if has_triggers(&views) {
+        failure.map_message(|message| Unrepaired::Triggers.advise(message))
     } else {
         failure.advise_with("use {} to rewrite all rows", [short_command("resnapshot")])
     };
     Err(target.advise(failure))
+}
+
+fn has_triggers(views: &[ViewReport]) -> bool {
+    views.iter().any(|view| !view.triggers.is_empty())
 }
 
 fn is_right(views: &[ViewReport]) -> bool {

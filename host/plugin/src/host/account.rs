@@ -11,6 +11,7 @@ use super::Responses;
 use crate::bindings::materialize::sink::log::Level;
 use crate::budget::Budget;
 use crate::failed_call::GuestTrace;
+use crate::findings::{FINDING, FindingLog};
 use crate::interpose::Interposed;
 use crate::limits::{Exceeded, Limit, Limits, Usage};
 use crate::log::{GuestLog, TEXT};
@@ -26,6 +27,9 @@ const LEAST_BROUGHT: usize = 16 << 20;
 /// The field of a log line that holds an exception's message and traceback.
 const TRACEBACK: &str = "mz:traceback";
 const TRACEBACK_LINES: usize = 100;
+
+/// The value of [`TRACEBACK`] in a line that holds the key of the row at which the call fails.
+const ROW: &str = "row";
 
 /// A sink's usage of the limits that outlive a worker: the log quotas, and the rows rejected since
 /// the start. Clones share the counts.
@@ -50,6 +54,8 @@ pub(crate) struct Account {
     pub(crate) budget: Budget,
     pub(crate) interposer: Interposed,
     pub(crate) trace: GuestTrace,
+    pub(crate) failed_row: GuestTrace,
+    pub(crate) findings: FindingLog,
     /// The tenant's share of the CPU permits, if the sink competes with other sinks for them.
     pub(crate) processor: Option<Share>,
     /// The maximum size of one host call's arguments, in bytes, before `brought_along` caps it at
@@ -72,6 +78,8 @@ impl Account {
             processor: None,
             interposer: None,
             trace: GuestTrace::default(),
+            failed_row: GuestTrace::default(),
+            findings: FindingLog::default(),
             counts: Counts::default(),
         };
         account.set_counts(sink_id, Counts::default());
@@ -105,8 +113,12 @@ impl Account {
         fields: &[(String, String)],
         responses: Option<&Responses>,
     ) {
+        let field = |wanted: &str| fields.iter().find(|(name, _)| name == wanted);
         // A traceback may quote rows, so it is never logged.
-        if fields.iter().any(|(name, _)| name == TRACEBACK) {
+        if let Some((_, kind)) = field(TRACEBACK) {
+            if kind == ROW {
+                return self.failed_row.set(message);
+            }
             self.trace.set(message);
             if let Some(interposer) = &self.interposer {
                 let lines = message.lines().filter(|line| !line.trim().is_empty());
@@ -117,6 +129,9 @@ impl Account {
         }
         if let Some(interposer) = &self.interposer {
             interposer.logged(message);
+        }
+        if let Some((_, sql)) = field(FINDING) {
+            return self.findings.add(level, message, sql, responses);
         }
         // The only advice in a log line is commands, so a line without backticks needs no quoting.
         let message = match responses {

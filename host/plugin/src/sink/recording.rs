@@ -38,11 +38,13 @@ impl PluginSink {
             }
         };
         let result = result.map_err(|error| convert::with_report(error, &report));
+        (self.account.findings).end_call(call == "open", result.as_ref().err());
         self.record(call, evidence, result)
     }
 
     pub(super) fn evidence(&self, trap: Option<&wasmtime::Error>) -> Evidence {
         Evidence {
+            row: self.account.failed_row.take(),
             exception: self.account.trace.take(),
             stack: trap.and_then(failed_call::stack),
             ..Evidence::default()

@@ -1,6 +1,8 @@
 //! Collects the findings of the preflight checks.
 
+use mz_sink_message::Message;
 use mz_sink_preflight::{Finding, Level};
+use mz_sink_sandbox::SinkFinding;
 
 use crate::failure::Failure;
 
@@ -10,6 +12,7 @@ type OnFinding = dyn FnMut(&Finding) -> Result<(), Failure> + Send;
 pub struct Report {
     on_finding: Box<OnFinding>,
     findings: Vec<Finding>,
+    fixes: Vec<String>,
 }
 
 impl Report {
@@ -18,12 +21,42 @@ impl Report {
         Self {
             on_finding: Box::new(on_finding),
             findings: Vec::new(),
+            fixes: Vec::new(),
         }
     }
 
     /// Returns the findings so far, in the order in which they were added.
     pub fn findings(&self) -> &[Finding] {
         &self.findings
+    }
+
+    /// Returns one SQL script with the fixes that the sink has given for its findings. Internal.
+    #[doc(hidden)]
+    pub fn script(&self) -> Option<String> {
+        let statements = String::from_iter(self.fixes.iter().map(|sql| format!("{sql};\n")));
+        (!statements.is_empty()).then(|| format!("BEGIN;\n{statements}COMMIT;\n"))
+    }
+
+    /// Adds the findings of the sink, except the one that the caller adds as the error of a call.
+    #[allow(clippy::disallowed_methods, reason = "a guest's text")]
+    pub(super) fn add_sink_findings(&mut self, findings: Vec<SinkFinding>) -> Result<(), Failure> {
+        for finding in findings {
+            self.fixes.extend(finding.sql);
+            if !finding.is_shown {
+                let level = if finding.is_error {
+                    Level::Error
+                } else {
+                    Level::Warning
+                };
+                self.add(Finding::bad(
+                    "target",
+                    "",
+                    level,
+                    Message::from_guest(&finding.text),
+                ))?;
+            }
+        }
+        Ok(())
     }
 
     /// Adds a finding.

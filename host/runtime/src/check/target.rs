@@ -60,6 +60,7 @@ pub(super) async fn check(
     };
     sink.close().await;
     report.extend(sink.sink.0.capabilities_mut().findings())?;
+    report.add_sink_findings(sink.sink.0.findings().all())?;
     let stored = match opened {
         Ok(stored) => stored,
         Err(error) => {

@@ -182,6 +182,11 @@ impl Cycle {
             Unrepaired::AwaitsCommit
         } else if checkpoints::is_leased(&self.loaded.1) && !has_no_missing_rows(after) {
             Unrepaired::NotListed
+        } else if after
+            .iter()
+            .any(|view| view.counts.different > 0 && !view.form.triggers().is_empty())
+        {
+            Unrepaired::Triggers
         } else {
             // If deletes were withheld, report that reason instead of `Ineffective`. The remedy for
             // `Ineffective` is a snapshot, which would delete other writers' rows.

@@ -200,13 +200,18 @@ impl Run<'_> {
         };
         let connections = self.spec.peak_connections(&options.session);
         let sources = (0..connections).map(|_| deployment.source());
+        let findings = sink.sink.0.findings();
         let sink = Tracked(sink, self.dead_letters.tracker.clone());
         let session = mz_sink_driver::run_spec(sources, sink, options, self.spec.clone(), services);
         let is_once = self.once.is_some();
-        match self.verifier.as_mut().filter(|_| !is_once) {
+        let outcome = match self.verifier.as_mut().filter(|_| !is_once) {
             Some(verifier) => verifier.beside(session).await,
             None => session.await,
+        };
+        if let Outcome::Failed(SessionError::SinkPermanent(_)) = outcome {
+            findings.log_all();
         }
+        outcome
     }
 
     /// Reports that the object `name` was dropped, and waits up to about a minute for it to be

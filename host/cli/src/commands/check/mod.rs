@@ -77,5 +77,5 @@ pub(super) fn print(
     }
     printer.print_errors(report.findings())?;
     checked?;
-    printer.finish(report.findings())
+    printer.finish(report.findings(), report.script())
 }

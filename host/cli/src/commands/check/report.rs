@@ -14,6 +14,8 @@ use crate::reader;
 /// The format of the JSON object, raised when its meaning changes.
 const FORMAT: u32 = 1;
 
+const SCRIPT_HEADING: &str = "-- These are the fixes that change no rows. Review them, and run them as the owner of the tables.";
+
 /// Formats findings for standard output.
 #[derive(Clone, Copy)]
 pub struct Printer {
@@ -82,11 +84,11 @@ impl Printer {
         line
     }
 
-    /// Prints the number of errors and warnings, or all findings as JSON.
+    /// Prints the number of errors and warnings and the SQL `script` with fixes, or everything as JSON.
     ///
     /// # Errors
     /// When there is an error among the findings.
-    pub fn finish(self, findings: &[Finding]) -> Result<(), Failure> {
+    pub fn finish(self, findings: &[Finding], script: Option<String>) -> Result<(), Failure> {
         let count = |level| findings.iter().filter(|f| f.level == level).count();
         let (errors, warnings) = (count(Level::Error), count(Level::Warning));
         let of_errors = counted(errors, "error", "errors");
@@ -98,10 +100,14 @@ impl Printer {
                 "errors": errors,
                 "warnings": warnings,
                 "findings": findings,
+                "script": script,
             });
             output::print(&output::json(&format!("{told}\n")))?;
         } else {
             output::print(&format!("\n{sum}\n"))?;
+            if let Some(script) = script {
+                output::print(&format!("\n{SCRIPT_HEADING}\n{script}"))?;
+            }
         }
         match errors {
             0 => Ok(()),

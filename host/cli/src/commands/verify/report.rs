@@ -64,6 +64,12 @@ fn summary(view: &ViewReport) -> String {
     if view.has_older_rows {
         text += "  not compared: older rows that the target keeps for dead letters; `dlq list` shows their keys\n";
     }
+    if !view.triggers.is_empty() {
+        text += &format!(
+            "  triggers that can change the rows that the sink writes: {}\n",
+            one_line(&view.triggers.join(", "))
+        );
+    }
     if !view.not_compared.is_empty() {
         text += &format!(
             "  not compared, because the target does not return them exactly: {}\n",

@@ -1,0 +1,186 @@
+//! Collects the problems that a sink reports about its target, because a call can return only one error.
+//!
+//! A finding is a log line with the field `mz:finding`. It is not logged at once: the host may open the
+//! sink again with other views, and `check` prints findings in its own way.
+
+use std::sync::{Arc, Mutex};
+
+use mz_sink_protocol::batch::SinkError;
+use tokio::time::Instant;
+
+use crate::bindings::materialize::sink::log::Level;
+use crate::host::{Account, Responses};
+use crate::log::TEXT;
+use crate::mutex::lock;
+use crate::text::clean;
+
+/// The field that makes a log line a finding. Its value is SQL that fixes the problem, or empty.
+pub(crate) const FINDING: &str = "mz:finding";
+
+const MAX_FINDINGS: usize = 500;
+const MAX_SQL_BYTES: usize = 8 << 10;
+
+/// A problem that a sink has found in its target.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SinkFinding {
+    /// Whether the problem stops the sink.
+    pub is_error: bool,
+    /// The problem and its remedy, in the guest's words.
+    pub text: String,
+    /// Statements that fix the problem without changing the user's data.
+    pub sql: Option<String>,
+    /// Whether the user sees the text elsewhere: in the log, or as the error of a call.
+    pub is_shown: bool,
+}
+
+#[derive(Default)]
+struct Lists {
+    /// The findings of the running call.
+    pending: Vec<SinkFinding>,
+    /// The findings of `open` and of the calls since.
+    current: Vec<SinkFinding>,
+}
+
+/// The findings of one sink. Clones share them.
+#[derive(Clone, Default)]
+pub(crate) struct FindingLog(Arc<Mutex<Lists>>);
+
+impl FindingLog {
+    pub(crate) fn add(
+        &self,
+        level: Level,
+        message: &str,
+        sql: &str,
+        responses: Option<&Responses>,
+    ) {
+        let mut lists = lock(&self.0);
+        if lists.pending.len() == MAX_FINDINGS {
+            return;
+        }
+        let text = clean(message, TEXT);
+        // A statement that was cut could do something else, and psql runs commands after a backslash.
+        let is_usable = !sql.is_empty() && clean(sql, MAX_SQL_BYTES) == sql && !sql.contains('\\');
+        lists.pending.push(SinkFinding {
+            is_error: matches!(level, Level::Error),
+            text: responses.map_or(text.clone(), |responses| responses.quote_in(&text)),
+            sql: is_usable.then(|| sql.to_owned()),
+            is_shown: false,
+        });
+    }
+
+    /// Takes over the findings of a call that has ended. Those of `open` replace all earlier ones.
+    pub(crate) fn end_call(&self, is_open: bool, error: Option<&SinkError>) {
+        let Lists { pending, current } = &mut *lock(&self.0);
+        let found = std::mem::take(pending);
+        let mut earlier = Vec::new();
+        if is_open {
+            // If the host tries other keys in vain, it reports the error of its first attempt.
+            if error.is_some() && current.iter().any(|finding| finding.is_error) {
+                return;
+            }
+            earlier = std::mem::take(current);
+        }
+        for mut finding in found {
+            let is_same = |other: &SinkFinding| other.text == finding.text;
+            if current.len() < MAX_FINDINGS && !current.iter().any(is_same) {
+                let is_logged =
+                    |other: &SinkFinding| !other.is_error && other.is_shown && is_same(other);
+                finding.is_shown = earlier.iter().any(is_logged);
+                current.push(finding);
+            }
+        }
+        if let Some(SinkError::Permanent(failure)) = error {
+            for finding in current {
+                finding.is_shown |= failure.message.starts_with(&finding.text);
+            }
+        }
+    }
+}
+
+/// Gives access to the findings of a sink, also after the sink was dropped.
+#[doc(hidden)]
+pub struct SinkFindings(pub(crate) Account);
+
+impl SinkFindings {
+    /// Returns the findings in the order in which the sink has reported them.
+    pub fn all(&self) -> Vec<SinkFinding> {
+        lock(&self.0.findings.0).current.clone()
+    }
+
+    /// Logs the warnings that have not been shown yet.
+    pub(crate) fn log_warnings(&self) {
+        self.log(|finding| !finding.is_error);
+    }
+
+    /// Logs all findings that have not been shown yet, for a sink that has stopped.
+    pub fn log_all(&self) {
+        self.log(|_| true);
+        let fixes = self
+            .all()
+            .into_iter()
+            .filter(|finding| finding.is_error && finding.sql.is_some());
+        if let count @ 2.. = fixes.count() {
+            let text = format!(
+                "one SQL script fixes {count} errors; to print it, run `mz-wasm-sink check`"
+            );
+            self.0.log().emit(Instant::now(), Level::Error, &text, &[]);
+        }
+    }
+
+    fn log(&self, is_wanted: impl Fn(&SinkFinding) -> bool) {
+        for finding in &mut lock(&self.0.findings.0).current {
+            if is_wanted(finding) && !std::mem::replace(&mut finding.is_shown, true) {
+                let level = if finding.is_error {
+                    Level::Error
+                } else {
+                    Level::Warn
+                };
+                self.0.log().emit(Instant::now(), level, &finding.text, &[]);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::convert::host_failure;
+
+    fn open(log: &FindingLog, errors: &[(&str, &str)]) -> Vec<SinkFinding> {
+        for (text, sql) in errors {
+            log.add(Level::Error, text, sql, None);
+        }
+        let first = errors.first().map(|(text, _)| host_failure("code", text));
+        log.end_call(true, first.map(SinkError::Permanent).as_ref());
+        lock(&log.0).current.clone()
+    }
+
+    #[test]
+    fn the_findings_of_a_failed_open_stay_until_an_open_succeeds() {
+        let log = FindingLog::default();
+        let first = open(&log, &[("a", ""), ("b", ""), ("b", "")]);
+        assert_eq!(
+            Vec::from_iter(first.iter().map(|finding| finding.is_shown)),
+            [true, false]
+        );
+        assert_eq!(open(&log, &[("c", "")]), first);
+        assert_eq!(open(&log, &[]), []);
+    }
+
+    #[test]
+    fn sql_is_kept_only_if_it_can_be_printed_as_it_is() {
+        let long = "x".repeat(MAX_SQL_BYTES + 1);
+        let errors = [
+            ("a", "GRANT x"),
+            ("b", ""),
+            ("c", "x\u{1b}[2J"),
+            ("d", "\\! ls"),
+            ("e", &long),
+        ];
+        let kept = open(&FindingLog::default(), &errors)
+            .into_iter()
+            .filter_map(|finding| finding.sql);
+        assert_eq!(Vec::from_iter(kept), ["GRANT x"]);
+    }
+}
