@@ -22,6 +22,7 @@ const OTHER_STEPS: &[&str] = &[
     "meilisearch::",
     "pgvector",
     "postgis",
+    "postgresql_18",
     crate::protocols::FILTER,
     crate::recipes::FILTER,
     pubsub::FILTER,

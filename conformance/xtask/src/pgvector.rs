@@ -43,6 +43,7 @@ pub fn test() -> Result<Option<&'static str>> {
         "--include-ignored",
         "pgvector",
         "postgis",
+        "postgresql_18",
         "foreign_keys::",
         "drift::",
         "scram_works",

@@ -12,8 +12,9 @@ use crate::binary;
 use crate::cell::Cells;
 use crate::changes::Changes;
 use crate::rejected::reject;
+use crate::room::Room;
 use crate::staging::{PIECE, Staging};
-use crate::table::{Room, Table};
+use crate::table::Table;
 use crate::work::{Stop, Work};
 
 /// A smaller batch does not make up for the temporary table and the further round trips.
@@ -42,8 +43,10 @@ pub(crate) struct BulkWriter<'t> {
 impl<'t> BulkWriter<'t> {
     /// Returns `None` if the changes that begin with `first` are better written as arrays.
     pub fn new(table: &'t Table, first: &Chunk) -> Option<Self> {
-        let allows_any_order =
-            !table.is_counted && table.room == Room::NotNeeded && table.children.is_empty();
+        let allows_any_order = !table.is_counted
+            && table.room == Room::NotNeeded
+            && table.children.is_empty()
+            && !table.merges;
         // A check is a query, which cannot run during a COPY.
         if !allows_any_order || table.checks().next().is_some() || first.len() < MIN_CHUNK_ROWS {
             return None;

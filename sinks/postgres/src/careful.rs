@@ -18,11 +18,13 @@ use mz_sink_guest::{Batch, Chunk};
 use crate::bisect::bisect;
 use crate::changes::{Change, Changes, equal_puts};
 use crate::config::{OnViolation, Settings};
+use crate::culprit::{self, RowKey};
 use crate::deletes::{Blocked, Deletes};
 use crate::key_set::KeySet;
 use crate::rejected::{reject, with_stale_note};
+use crate::room::Room;
 use crate::staging::{self, PIECE};
-use crate::table::{Room, Table};
+use crate::table::Table;
 use crate::work::{Stop, Work};
 use crate::{refusal, validate};
 
@@ -205,11 +207,25 @@ impl<T: Transaction, B: Batch> Attempt<'_, T, B> {
                     self.work.push(statement)?;
                 }
             }
+            self.send_for(table)?;
         }
         for (view, keys) in snapshots {
             self.deletes.retain(&mut self.work, view, keys, None)?;
+            self.send_for(&self.tables[view])?;
         }
         Ok(())
+    }
+
+    /// Sends the queued statements, which all change `table`, so that a refusal can name it.
+    fn send_for(&mut self, table: &Table) -> Result<(), Stop> {
+        match self.work.send() {
+            Err(Stop::Refused(refusal)) if refusal::is_about_rows(&refusal) => {
+                let error =
+                    refusal::of_write(refusal, self.config.on_violation, Some((table, None)));
+                Err(Stop::Row(error, None))
+            }
+            sent => sent.map(drop),
+        }
     }
 
     fn makes_room(&self, view: usize) -> bool {
@@ -234,7 +250,7 @@ impl<T: Transaction, B: Batch> Attempt<'_, T, B> {
         only: Option<&BTreeSet<u64>>,
         may_postpone: bool,
     ) -> Result<BTreeSet<u64>, Stop> {
-        let (mut postponed, on_violation) = (BTreeSet::new(), self.config.on_violation);
+        let mut postponed = BTreeSet::new();
         self.work.send()?;
         self.batch.rewind();
         while let Some(chunk) = self.batch.next(PIECE)? {
@@ -255,8 +271,7 @@ impl<T: Transaction, B: Batch> Attempt<'_, T, B> {
             }
             let may_postpone = may_postpone
                 && !self.empty.contains(&chunk.view())
-                && (!table.children.is_empty()
-                    || table.keeps_stale_rows && !self.makes_room(chunk.view()));
+                && (!table.children.is_empty() || table.has_dependent_data);
             if may_postpone && only.is_none() {
                 // Usually other chunks unblock the deletes, and no bisection is needed.
                 if self
@@ -266,10 +281,8 @@ impl<T: Transaction, B: Batch> Attempt<'_, T, B> {
                 {
                     postponed.extend(changes.puts.iter().map(|put| chunk.position(put.row)));
                 }
-            } else if may_postpone || on_violation == OnViolation::Reject {
+            } else {
                 postponed.extend(self.put(&chunk, &changes.puts, may_postpone)?);
-            } else if !changes.puts.is_empty() {
-                self.work.push(table.put(&chunk, &changes.puts))?;
             }
         }
         Ok(postponed)
@@ -288,17 +301,25 @@ impl<T: Transaction, B: Batch> Attempt<'_, T, B> {
         let is_undecidable = table.room == Room::None && table.is_counted;
         let equal = LazyCell::new(|| equal_puts(chunk, 0..chunk.len()));
         let (mut postponed, mut rejected) = (Vec::new(), Vec::new());
-        let refused = |change: Change, refusal: Refusal| {
+        let mut suspect = None;
+        let refused = |work: &mut Work<T>, change: Change, refusal: Refusal| {
             let (position, collides) =
                 (chunk.position(change.row), refusal::is_collision(&refusal));
             if collides && may_postpone {
                 postponed.push(position);
                 return Ok(());
             }
+            let column = culprit::column(work, table, (chunk, &change), &refusal, suspect)?;
+            suspect = column.or(suspect);
             if collides && is_undecidable || self.config.on_violation == OnViolation::Stop {
-                return Err(Stop::Refused(refusal));
+                let error =
+                    refusal::of_write(refusal, self.config.on_violation, Some((table, column)));
+                return Err(Stop::Row(
+                    error,
+                    Some(RowKey::of_row(table, chunk, change.row)),
+                ));
             }
-            let message = format!("refused by {}", refusal::reason(&refusal));
+            let message = format!("refused by {}", refusal::reason_in(&refusal, table, column));
             if table.is_counted {
                 for put in equal.get(&change.id).into_iter().flatten() {
                     self.batch
@@ -313,8 +334,9 @@ impl<T: Transaction, B: Batch> Attempt<'_, T, B> {
             Ok(())
         };
         bisect(
+            &mut self.work,
             rows,
-            |part| self.work.attempt(table.put(chunk, part)),
+            |work, part| work.attempt(table.put(chunk, part)),
             refused,
         )?;
         self.must_restart |=

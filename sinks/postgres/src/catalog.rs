@@ -22,155 +22,7 @@ const FINGERPRINT: &str = "(
     UNION ALL SELECT xmin FROM pg_catalog.pg_trigger WHERE tgrelid = ANY (w.oids::oid[])) versions)";
 
 /// Everything that matters for a sink, as one JSON object; no row when there is no such relation.
-const LOOK: &str = "
-WITH RECURSIVE c AS (
-  SELECT c.* FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
-  WHERE n.nspname = $1 AND c.relname = $2),
-family (oids) AS (
-  SELECT ARRAY(SELECT c.oid UNION SELECT relid::oid FROM pg_partition_tree(c.oid)
-    UNION SELECT relid::oid FROM pg_partition_ancestors(c.oid)) FROM c),
-tree (oid) AS (SELECT oid FROM c UNION SELECT relid::oid FROM c, pg_partition_tree(c.oid)),
-actions AS (
-  SELECT conname, conrelid, confrelid, confdeltype, confupdtype, conkey, confkey
-  FROM pg_catalog.pg_constraint
-  WHERE contype = 'f' AND (confdeltype IN ('c', 'n', 'd') OR confupdtype IN ('c', 'n', 'd'))),
-cascades AS (
-  SELECT f.* FROM actions f, family WHERE f.confrelid = ANY (family.oids)
-  UNION SELECT f.* FROM actions f JOIN cascades p ON f.confrelid = p.conrelid
-  WHERE p.confdeltype = 'c' AND f.confdeltype IN ('c', 'n', 'd')
-    OR p.conkey && f.confkey AND f.confupdtype IN ('c', 'n', 'd')),
-w (name, oids) AS (
-  SELECT c.oid::regclass::text, (family.oids || ARRAY(SELECT conrelid FROM cascades))::text
-  FROM c, family)
-SELECT json_build_object(
-  'oid', c.oid::bigint,
-  'family', family.oids::bigint[],
-  'watched', w.oids,
-  'fingerprint', {FINGERPRINT},
-  'cascades', ARRAY(
-    SELECT json_build_object('name', conname, 'from', conrelid::bigint, 'to', confrelid::bigint)
-    FROM cascades),
-  'primary_key', (
-    SELECT json_build_array(conname, ARRAY(
-      SELECT attname FROM pg_catalog.pg_attribute WHERE attrelid = c.oid AND attnum = ANY (conkey)))
-    FROM pg_catalog.pg_constraint
-    WHERE conrelid = c.oid AND (contype = 'p' OR contype = 'u' AND starts_with(conname::text, $3))
-    ORDER BY contype LIMIT 1),
-  'kind', c.relkind,
-  'comment', obj_description(c.oid, 'pg_class'),
-  'is_inherited', c.relkind = 'r' AND EXISTS (
-    SELECT FROM pg_catalog.pg_inherits JOIN pg_catalog.pg_class h ON h.oid = inhrelid
-    WHERE inhparent = c.oid AND h.relnamespace::regnamespace::text <> '_timescaledb_internal'),
-  'is_unlogged', c.relpersistence = 'u',
-  'has_row_security', row_security_active(c.oid),
-  'role', current_user,
-  'is_owned', pg_has_role(c.relowner, 'USAGE'),
-  'missing_privileges', ARRAY(
-    SELECT p FROM unnest(ARRAY['SELECT', 'INSERT', 'UPDATE', 'DELETE']) p
-    WHERE NOT has_table_privilege(c.oid, p)),
-  'columns', ARRAY(
-    SELECT json_build_object(
-      'name', a.attname,
-      'number', a.attnum,
-      'type', (
-        WITH RECURSIVE layers (oid, typmod, is_array, is_domain, depth) AS (
-          SELECT a.atttypid, a.atttypmod, false, false, 0
-          UNION ALL
-          SELECT CASE typtype WHEN 'd' THEN typbasetype ELSE typelem END,
-            CASE typtype WHEN 'd' THEN typtypmod ELSE typmod END,
-            is_array OR typtype <> 'd', is_domain OR typtype = 'd', depth + 1
-          FROM layers JOIN pg_catalog.pg_type USING (oid)
-          WHERE typtype = 'd' OR typinput = 'pg_catalog.array_in'::regproc)
-        SELECT json_build_object(
-          'name', typname, 'category', typcategory, 'is_array', is_array, 'is_domain', is_domain,
-          'unmodified', format_type(oid, -1), 'modified', format_type(oid, typmod))
-        FROM layers JOIN pg_catalog.pg_type USING (oid) ORDER BY depth DESC LIMIT 1),
-      'full_type', format_type(a.atttypid, a.atttypmod),
-      'comment', col_description(c.oid, a.attnum),
-      'is_not_null', a.attnotnull,
-      'is_checked', EXISTS (
-        SELECT FROM tree JOIN pg_catalog.pg_attribute p ON p.attrelid = tree.oid
-        WHERE p.attname = a.attname AND (p.attnotnull OR EXISTS (
-          SELECT FROM pg_catalog.pg_constraint k
-          WHERE k.conrelid = tree.oid AND k.contype = 'c' AND p.attnum = ANY (k.conkey)))),
-      'has_check', EXISTS (
-        SELECT FROM tree JOIN pg_catalog.pg_attribute p ON p.attrelid = tree.oid
-        JOIN pg_catalog.pg_constraint k ON k.conrelid = tree.oid AND k.contype = 'c'
-        WHERE p.attname = a.attname AND k.conkey && ARRAY[p.attnum, 0::int2]),
-      'has_default', a.atthasdef OR a.attidentity <> '',
-      'may_use_sequence', a.attidentity <> '' OR EXISTS (
-        SELECT FROM pg_catalog.pg_attrdef d
-        WHERE d.adrelid = c.oid AND d.adnum = a.attnum AND (EXISTS (
-          SELECT FROM pg_catalog.pg_depend p
-          WHERE p.classid = 'pg_attrdef'::regclass AND p.objid = d.oid AND p.refobjid <> c.oid
-            AND p.refclassid IN ('pg_class'::regclass, 'pg_proc'::regclass, 'pg_operator'::regclass))
-          -- A call such as nextval('ids'::text) or lastval() records no dependency.
-          OR EXISTS (
-            SELECT FROM pg_catalog.pg_proc f WHERE f.proname IN ('nextval', 'currval', 'lastval', 'setval')
-              AND strpos(d.adbin::text, concat(':funcid ', f.oid, ' ')) > 0))),
-      'is_always_identity', a.attidentity = 'a',
-      'is_generated', a.attgenerated <> '',
-      'is_exact', NOT EXISTS (
-        SELECT FROM pg_catalog.pg_collation l
-        WHERE l.oid = a.attcollation AND NOT l.collisdeterministic))
-    FROM pg_catalog.pg_attribute a
-    WHERE a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped ORDER BY a.attnum),
-  'denied_sequences', ARRAY(
-    SELECT json_build_array(d.adnum, s.oid::regclass::text) FROM pg_catalog.pg_attrdef d
-    JOIN pg_catalog.pg_depend p ON p.classid = 'pg_attrdef'::regclass AND p.objid = d.oid
-    JOIN pg_catalog.pg_class s ON p.refclassid = 'pg_class'::regclass AND s.oid = p.refobjid
-    WHERE d.adrelid = c.oid
-      AND CASE s.relkind WHEN 'S' THEN NOT has_sequence_privilege(s.oid, 'USAGE, UPDATE') END),
-  'triggers', ARRAY(
-    SELECT json_build_object('name', tgname, 'on_insert', tgtype & 4 <> 0,
-      'on_update', tgtype & 16 <> 0 AND tgattr = ''::int2vector)
-    FROM pg_catalog.pg_trigger WHERE tgrelid IN (TABLE tree) AND tgtype & 3 = 3 AND tgenabled <> 'D'),
-  'indexes', ARRAY(
-    SELECT json_build_object(
-      'columns', ARRAY(
-        SELECT a.attname FROM pg_catalog.pg_attribute a
-        WHERE a.attrelid = x.indrelid
-          AND a.attnum = ANY ((x.indkey::int2[])[0:x.indnkeyatts - 1])),
-      'collations', ARRAY(
-        SELECT json_build_array(a.attnum, k.id::regcollation::text)
-        FROM unnest(x.indkey::int2[], x.indcollation::oid[]) k (number, id)
-        JOIN pg_catalog.pg_attribute a ON a.attrelid = x.indrelid AND a.attnum = k.number
-        WHERE k.id <> a.attcollation),
-      'is_deferrable', NOT x.indimmediate,
-      'sql', x.indexrelid::regclass::text,
-      'is_on_partition', x.indrelid <> c.oid,
-      'has_one_null', coalesce((to_jsonb(x) ->> 'indnullsnotdistinct')::boolean, false),
-      'is_exact', NOT EXISTS (
-        SELECT FROM pg_catalog.pg_collation l
-        WHERE l.oid = ANY (x.indcollation::oid[]) AND NOT l.collisdeterministic),
-      'is_plain', x.indisunique AND x.indisvalid AND x.indpred IS NULL AND x.indexprs IS NULL)
-    FROM pg_catalog.pg_index x
-    WHERE x.indrelid IN (TABLE tree) AND (x.indisunique OR x.indisexclusion)),
-  'partitions', ARRAY(
-    SELECT json_build_object('oid', p.oid::bigint, 'name', relid::text,
-      'bound', concat(parentrelid, ' ', pg_get_expr(p.relpartbound, p.oid)))
-    FROM pg_partition_tree(c.oid) JOIN pg_catalog.pg_class p ON p.oid = relid WHERE level > 0),
-  'references', ARRAY(
-    SELECT json_build_object(
-      'name', f.conname, 'schema', fn.nspname, 'table', fc.relname,
-      'from', f.conrelid::bigint, 'is_deferrable', f.condeferrable,
-      'on_delete', f.confdeltype, 'on_update', f.confupdtype,
-      'columns', k.columns, 'from_columns', k.from_columns, 'condition', k.condition)
-    FROM pg_catalog.pg_constraint f
-    JOIN pg_catalog.pg_class fc ON fc.oid = f.conrelid
-    JOIN pg_catalog.pg_namespace fn ON fn.oid = fc.relnamespace
-    CROSS JOIN LATERAL (
-      SELECT array_agg(pa.attname), array_agg(fa.attname), string_agg(
-        format('t.%I OPERATOR(%s.%s) c.%I', pa.attname, o.oprnamespace::regnamespace, o.oprname,
-          fa.attname)
-        || CASE WHEN pa.attcollation IN (0, fa.attcollation) THEN ''
-           ELSE ' COLLATE ' || pa.attcollation::regcollation::text END, ' AND ')
-      FROM unnest(f.confkey, f.conkey, f.conpfeqop) u (parent, child, equals)
-      JOIN pg_catalog.pg_attribute pa ON pa.attrelid = f.confrelid AND pa.attnum = u.parent
-      JOIN pg_catalog.pg_attribute fa ON fa.attrelid = f.conrelid AND fa.attnum = u.child
-      JOIN pg_catalog.pg_operator o ON o.oid = u.equals) k (columns, from_columns, condition)
-    WHERE f.confrelid = ANY (family.oids) AND f.contype = 'f' AND f.conparentid = 0))::text
-FROM c, family, w";
+const LOOK: &str = include_str!("catalog.sql");
 
 /// A relation.
 #[derive(Debug, Clone, Default, Deserialize)]
@@ -204,6 +56,14 @@ pub(crate) struct Relation {
     /// column whose default uses it.
     pub denied_sequences: Vec<(i16, String)>,
     pub triggers: Vec<Trigger>,
+    /// The names of its rules for `INSERT` and `UPDATE`.
+    pub write_rules: Vec<String>,
+    /// Whether the server has `MERGE`, and the table has no rule that forbids it.
+    pub allows_merge: bool,
+    /// The columns by which it is partitioned, at any level. `None` stands for an expression.
+    pub partition_columns: Vec<Option<String>>,
+    /// The table itself, or those of its partitions that hold rows.
+    pub heaps: Vec<Heap>,
     /// The unique indexes, and those of exclusion constraints.
     pub indexes: Vec<Index>,
     /// Foreign keys of other tables to this one.
@@ -242,20 +102,33 @@ impl Relation {
         }
     }
 
-    /// Returns a `BEFORE INSERT` row trigger that an `UPDATE` would not run.
-    pub fn insert_only_trigger(&self) -> Option<&Trigger> {
-        let mut triggers = self.triggers.iter();
-        triggers.find(|trigger| trigger.on_insert && !trigger.on_update)
+    /// Returns a trigger that runs before each row is inserted.
+    pub fn insert_trigger(&self) -> Option<&Trigger> {
+        self.triggers
+            .iter()
+            .find(|trigger| trigger.is_before_insert)
     }
 }
 
-/// An enabled `BEFORE` row trigger.
+/// An enabled row trigger of the user for `INSERT` or `UPDATE`.
 #[derive(Debug, Clone, Deserialize)]
 pub(crate) struct Trigger {
     pub name: String,
-    pub on_insert: bool,
-    /// Whether it fires for every update, and not only for those of some columns.
-    pub on_update: bool,
+    /// Whether it runs before the row is written, so that it can change or skip the row.
+    pub is_before: bool,
+    pub is_before_insert: bool,
+}
+
+/// A table or partition that holds rows.
+#[derive(Debug, Clone, Deserialize)]
+pub(crate) struct Heap {
+    pub oid: i64,
+    pub name: String,
+    /// As in `pg_class.relfilenode`, which `TRUNCATE` and every rewrite change.
+    pub file: i64,
+    /// Whether it has no row count, and no changed column explains that. `TRUNCATE` discards the count
+    /// since PostgreSQL 14, while `VACUUM FULL` and `CLUSTER` set it.
+    pub is_reset: bool,
 }
 
 /// A partition at any level.
@@ -339,9 +212,15 @@ impl Type {
 /// A unique index, or one of an exclusion constraint.
 #[derive(Debug, Clone, Deserialize)]
 pub(crate) struct Index {
-    /// Its name in SQL, which is also that of its constraint.
+    /// Its name, which is also that of its constraint.
+    pub name: String,
+    /// That name in SQL, with its schema if necessary.
     pub sql: String,
+    /// Its key columns in their order, without expressions.
     pub columns: Vec<String>,
+    /// The columns that its expressions and its condition read.
+    pub computed_from: Vec<String>,
+    pub is_primary: bool,
     /// The collations that differ from those of their columns, by [number](Column::number).
     pub collations: Vec<(i16, String)>,
     /// Whether it can be checked at the end of a transaction.
@@ -351,7 +230,7 @@ pub(crate) struct Index {
     pub has_one_null: bool,
     /// Whether all its collations are deterministic.
     pub is_exact: bool,
-    /// Whether it is unique over all rows, by columns and not by expressions.
+    /// Whether it is unique over all rows, by equal columns and not by expressions or overlaps.
     pub is_plain: bool,
 }
 

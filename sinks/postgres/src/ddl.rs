@@ -104,7 +104,11 @@ impl Planner<'_> {
         let names = columns
             .iter_mut()
             .map(|column| &mut column.name)
-            .chain(indexes.iter_mut().flat_map(|index| &mut index.columns))
+            .chain(
+                indexes
+                    .iter_mut()
+                    .flat_map(|index| index.columns.iter_mut().chain(&mut index.computed_from)),
+            )
             .chain(references.iter_mut().flat_map(|key| &mut key.columns))
             .chain(primary_key.iter_mut().flat_map(|(_, columns)| columns));
         names
@@ -134,11 +138,13 @@ impl Planner<'_> {
     fn mark_kept_columns(&mut self) {
         for (name, ty) in self.removed() {
             let ty = Form::from(&ty).sql_type();
-            if let Some(column) = self.relation.column(&name)
+            let mut columns = self.relation.columns.iter_mut();
+            if let Some(column) = columns.find(|column| column.name == name)
                 && mark::written_type(column) != Some(&ty)
             {
                 self.statements
                     .push(mark::statement(&self.table.sql, column, &ty));
+                column.comment = Some(mark::as_written(column, &ty));
             }
         }
     }

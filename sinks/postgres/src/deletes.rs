@@ -13,10 +13,12 @@ use serde::Deserialize;
 
 use crate::changes::Change;
 use crate::config::OnViolation;
+use crate::culprit::RowKey;
 use crate::key_set::KeySet;
 use crate::lookup::none_of;
 use crate::names::qualified;
-use crate::table::{Room, Table};
+use crate::room::Room;
+use crate::table::Table;
 use crate::work::{Stop, Work};
 
 /// The deletes that have to wait.
@@ -42,6 +44,11 @@ pub(crate) struct Blocked {
     positions: Vec<u64>,
     /// The foreign keys through which they are referenced.
     pub constraints: Vec<String>,
+    /// The view of one such row, and the text of its key.
+    example: Option<(usize, String)>,
+    /// The table and the key of that row.
+    #[serde(skip)]
+    culprit: Option<(String, RowKey)>,
 }
 
 impl<'t> Deletes<'t> {
@@ -126,19 +133,27 @@ impl<'t> Deletes<'t> {
             return Ok(Blocked::default());
         }
         let outcome = work.run(self.statement())?;
-        Ok(serde_json::from_str(outcome.text().unwrap_or_default()).map_err(Error::from)?)
+        let mut blocked: Blocked =
+            serde_json::from_str(outcome.text().unwrap_or_default()).map_err(Error::from)?;
+        blocked.culprit = blocked.example.take().map(|(view, key)| {
+            let table = &self.tables[view];
+            (table.sql.clone(), RowKey::new(table, &key))
+        });
+        Ok(blocked)
     }
 
     /// `gone` has the rows to delete, `edges` the references to them, and `live` the referring rows
     /// that remain, with all their ancestors.
     fn statement(&self) -> Statement {
         let (mut params, mut steps) = (Vec::new(), String::new());
-        let (mut gone, mut edges) = (Vec::new(), Vec::new());
+        let (mut gone, mut edges, mut keys) = (Vec::new(), Vec::new(), Vec::new());
         for (view, selection) in &self.pending {
             let table = &self.tables[*view];
             let (name, rows) = (&table.own_rows, selection.query(table, &mut params));
             steps += &format!("gone{view} AS ({rows}), ");
             gone.push(format!("SELECT id, pos FROM gone{view}"));
+            let key = Vec::from_iter(table.key.iter().map(|at| format!("c{at}"))).join(", ");
+            keys.push(format!("SELECT json_build_array({view}, ROW({key})::text) FROM gone{view} JOIN live USING (id)"));
             for (at, matches) in selection.conditions(table).iter().enumerate() {
                 steps += &format!(
                     "delete{view}_{at} AS (DELETE FROM {name} AS t USING gone{view} AS n \
@@ -164,10 +179,12 @@ impl<'t> Deletes<'t> {
                UNION SELECT parent FROM edges JOIN live ON child = live.id) \
              SELECT json_build_object('rows', count(*), \
                'positions', coalesce(json_agg(pos ORDER BY pos) FILTER (WHERE pos IS NOT NULL), '[]'), \
+               'example', ({} LIMIT 1), \
                'constraints', ARRAY(SELECT DISTINCT name FROM edges JOIN live ON child = live.id))::text \
              FROM gone JOIN live USING (id)",
             gone.join(" UNION ALL "),
-            edges.join(" UNION ALL ")
+            edges.join(" UNION ALL "),
+            keys.join(" UNION ALL ")
         );
         Statement { sql, params }
     }
@@ -215,15 +232,20 @@ impl Blocked {
             "other rows of the sink still reference it through the foreign keys {:?}",
             self.constraints
         );
-        if self.rows > 0 && on_violation == OnViolation::Stop {
+        if let Some((table, key)) = &self.culprit
+            && on_violation == OnViolation::Stop
+        {
             let message = format!(
-                "a row was deleted from its view but cannot be deleted from its table: {reason}. They are still in their \
+                "a row was deleted from its view but cannot be deleted from the table {table}: {reason}. They are still in their \
                  views, or are stale because an update was rejected. If they have moved or left \
                  since, use `mz-wasm-sink resnapshot` to skip this state. If the views do not always \
                  satisfy the foreign key, drop it. Or set `on_violation = \"reject\"` in [sink] to \
                  keep the row, and reject rows that need its unique values"
             );
-            return Err(Error::permanent("row-refused", message).into());
+            return Err(Stop::Row(
+                Error::permanent("row-refused", message),
+                Some(key.clone()),
+            ));
         }
         let message = format!("the row is not deleted and is now stale: {reason}");
         for position in &self.positions {

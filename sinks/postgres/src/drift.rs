@@ -1,4 +1,4 @@
-//! Tables that are altered, dropped or recreated under the sink.
+//! Tables that are altered, truncated, dropped or recreated under the sink.
 //!
 //! Each transaction compares a fingerprint of the catalog. An altered table is checked again as at the
 //! start. One that has lost its rows needs a snapshot, and a marker in the checkpoint table keeps a
@@ -8,6 +8,7 @@ use mz_sink_guest::postgres::{Postgres, Statement};
 use mz_sink_guest::{Error, Info, Level, Log, Result};
 
 use crate::catalog::{Column, Fingerprint, Relation};
+use crate::finding::Finding;
 use crate::sink::{TableSink, new_tables};
 use crate::table::Table;
 use crate::{fit, staging};
@@ -28,7 +29,10 @@ impl<H: Postgres + Log> TableSink<H> {
                 dropped = Some(table);
                 continue;
             };
-            if self.track_partitions(old, &mut new) || has_lost_data(table, old, &new) {
+            if self.track_partitions(old, &mut new)
+                || has_lost_data(table, old, &new)
+                || self.is_truncated_since(table, old, &new)?
+            {
                 self.recreated.insert(view);
             }
             if new.fingerprint != old.fingerprint && new.missing_privileges.is_empty() {
@@ -50,8 +54,10 @@ impl<H: Postgres + Log> TableSink<H> {
         }
         // A REVOKE also changes the fingerprint, but is reported as a missing privilege.
         for (table, found) in self.tables.iter().zip(&relations) {
-            if let Some(message) = fit::missing_grant(&table.sql, found) {
-                return Err(Error::permanent("missing-privilege", message));
+            if let Some((problem, grant)) = fit::missing_grant(&table.sql, found) {
+                return Err(Finding::error("missing-privilege", problem)
+                    .fixed_by(grant)
+                    .into());
             }
         }
         let adopted = self.adopt(new_tables(&self.config, &self.views)?, relations, &[]);
@@ -91,7 +97,7 @@ impl<H: Postgres + Log> TableSink<H> {
     }
 
     /// Finds the tables that have a marker, that have lost their column for soft deletes, or that are empty
-    /// and newer than the last commit.
+    /// and were created or truncated after the last commit.
     pub(crate) fn find_recreated(&mut self) -> Result {
         let checkpoints = &self.checkpoint.table;
         for (view, table) in self.tables.iter().enumerate() {
@@ -113,7 +119,10 @@ impl<H: Postgres + Log> TableSink<H> {
                 .param(self.checkpoint.sink_id.as_str())
                 .param(table.sql.as_str());
             let has_lost_marks = self.relations[view].lost_soft_delete_column().is_some();
-            if has_lost_marks || self.run(statement)?.affected > 0 {
+            if has_lost_marks
+                || self.run(statement)?.affected > 0
+                || self.is_truncated_since_commit(table, &self.relations[view])?
+            {
                 self.recreated.insert(view);
             }
         }
@@ -137,8 +146,8 @@ impl<H: Postgres + Log> TableSink<H> {
             return self.marks_lost(table, column);
         }
         changed(&format!(
-            "{} or one of its columns or partitions was dropped and created again, so earlier data \
-             may be missing. To fill it, use `mz-wasm-sink resnapshot`. If it has all its data, run \
+            "{} was truncated, or it or one of its columns or partitions was dropped and created again, so \
+             earlier data may be missing. To fill it, use `mz-wasm-sink resnapshot`. If it has all its data, run \
              DELETE FROM {} WHERE sink_id = '{}'",
             table.sql,
             self.checkpoint.table,

@@ -14,7 +14,6 @@ use mz_sink_guest::{Batch, Chunk, Clock, Context, Error, Http, Log, Result, Sink
 
 use crate::changes::Changes;
 use crate::config::Settings;
-use crate::fit;
 use crate::names::{self, qualified};
 use crate::relation::Relation;
 use crate::sink::{TableSink, new_tables, of_repeatable};
@@ -52,17 +51,8 @@ impl<H: Postgres + Log + Http + Clock + Clone> StoresEmbeddings for TableSink<H>
     }
 
     fn diagnose_target(&mut self) -> Result<Vec<String>> {
-        self.check_new_tables()?;
-        let stored = self.checkpoint()?;
-        (0..self.views.len()).try_for_each(|at| self.check_next_write(at, stored.as_deref()))?;
-        let triggers = self.tables.iter().zip(&self.relations);
-        let triggers = triggers.filter_map(fit::trigger_warning);
-        self.plan_soft_deletes()?;
-        let others = self
-            .blocking_constraints()?
-            .into_iter()
-            .chain(self.missing_temporary()?);
-        Ok(triggers.chain(others).collect())
+        // `open` has reported the warnings.
+        self.diagnose_writes().map(|()| Vec::new())
     }
 
     fn write_embedded<B: Batch>(

@@ -17,6 +17,10 @@ use crate::table::Table;
 use crate::validate;
 use crate::work::{Stop, Work};
 
+/// The server scans a table that it takes for empty once for each merged row, while the table grows. A
+/// further statement gets a new plan.
+const MAX_MERGED_ROWS: usize = 1000;
+
 /// Writes all rows, and commits. With `is_bulk`, changes may go through temporary tables.
 pub(crate) fn write<T: Transaction, B: Batch>(
     mut work: Work<T>,
@@ -71,8 +75,13 @@ pub(crate) fn write<T: Transaction, B: Batch>(
         reject(batch, table, &chunk, &changes.refused)?;
         // Deletes come first where they can, so that their unique values are free.
         deletes.remove(&mut work, &chunk, &changes.gone)?;
-        if !changes.puts.is_empty() {
-            work.push(table.put(&chunk, &changes.puts))?;
+        let max_rows = if table.merges {
+            MAX_MERGED_ROWS
+        } else {
+            usize::MAX
+        };
+        for rows in changes.puts.chunks(max_rows) {
+            work.push(table.put(&chunk, rows))?;
         }
         next = pull(batch)?;
     }
@@ -80,7 +89,7 @@ pub(crate) fn write<T: Transaction, B: Batch>(
         replace(&mut work, &mut deletes, batch, tables, view, None)?;
     }
     for (ddl, ..) in altered.values() {
-        work.alter(ddl)?;
+        work.alter_after_rows(ddl)?;
     }
     for (view, (_, staged, stale)) in altered {
         deletes.retain(&mut work, view, stale, Some(staged.name.clone()))?;

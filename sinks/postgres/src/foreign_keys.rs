@@ -1,27 +1,27 @@
 //! Which foreign keys the sink can write under, and which ones constrain its deletes.
 
-use mz_sink_guest::Error;
-
 use crate::catalog::{Action, Reference, Relation};
 use crate::config::OnViolation;
-use crate::fit::misfit;
+use crate::finding::Finding;
 use crate::names::{qualified, quoted};
 use crate::table::Table;
 
-/// Checks the foreign keys that refer to the tables, and sets [`Table::children`]. `found` has the
+/// Returns the errors of the foreign keys that refer to the tables, and sets [`Table::children`]. `found` has the
 /// relation of each table.
 pub(crate) fn check(
     tables: &mut [Table],
     found: &[Relation],
     on_violation: OnViolation,
-) -> Result<(), Error> {
+) -> Vec<Finding> {
+    let mut findings = Vec::new();
     let of_sink = |oid: i64| found.iter().position(|found| found.family.contains(&oid));
     for (at, relation) in found.iter().enumerate() {
         let (parent, mut children) = (&tables[at], Vec::new());
         for key in &relation.references {
             let child = of_sink(key.from).map(|at| &tables[at]);
             let referenced = Referenced::of(parent, relation, key);
-            check_actions(parent, key, referenced, child.is_some())?;
+            findings.extend(child.and_then(|_| check_deferrable(parent, key)));
+            findings.extend(check_actions(parent, key, referenced, child.is_some()));
             let Some(child) = child else { continue };
             let holds_parent = match key.on_delete {
                 Action::Cascade | Action::Restrict => true,
@@ -42,20 +42,20 @@ pub(crate) fn check(
                 ..key.clone()
             }));
         }
-        let mut cascades = relation.cascades.iter();
-        if let Some((key, child)) = cascades
-            .find_map(|key| Some((key, of_sink(key.from)?)).filter(|_| of_sink(key.to).is_none()))
+        let cascades = relation.cascades.iter();
+        for (key, child) in cascades
+            .filter_map(|key| Some((key, of_sink(key.from)?)).filter(|_| of_sink(key.to).is_none()))
         {
-            return Err(misfit(format!(
+            findings.push(Finding::misfit(format!(
                 "a change of {} can cascade through tables that the sink does not write, and from \
-                 there through the foreign key {:?} into {}, which would then differ from its view: \
+                 there through the foreign key {:?} into {}, which would then differ from its view; \
                  recreate this foreign key with NO ACTION and DEFERRABLE",
                 parent.sql, key.name, tables[child].sql
             )));
         }
         tables[at].children = children;
     }
-    Ok(())
+    findings
 }
 
 /// The ways in which a batch can change the values that a foreign key refers to.
@@ -88,25 +88,35 @@ impl Referenced {
     }
 }
 
+fn subject(parent: &Table, key: &Reference) -> String {
+    let from = qualified(&key.schema, &key.table);
+    format!(
+        "the foreign key {:?} of {from} refers to {}",
+        key.name, parent.sql
+    )
+}
+
+/// Requires that a foreign key between tables of the sink can wait for the end of the transaction.
+fn check_deferrable(parent: &Table, key: &Reference) -> Option<Finding> {
+    (!key.is_deferrable).then(|| {
+        let (from, name) = (qualified(&key.schema, &key.table), quoted(&key.name));
+        Finding::misfit(format!(
+            "{}, and this sink writes both tables",
+            subject(parent, key)
+        ))
+        .fixed_by(format!(
+            "ALTER TABLE {from} ALTER CONSTRAINT {name} DEFERRABLE"
+        ))
+    })
+}
+
 /// Refuses actions that could change a row whose parent is still in the view.
 fn check_actions(
     parent: &Table,
     key: &Reference,
     referenced: Referenced,
     is_from_sink: bool,
-) -> Result<(), Error> {
-    let from = qualified(&key.schema, &key.table);
-    let subject = format!(
-        "the foreign key {:?} of {from} refers to {}",
-        key.name, parent.sql
-    );
-    if is_from_sink && !key.is_deferrable {
-        return Err(misfit(format!(
-            "{subject}, and this sink writes both tables: run ALTER TABLE {from} ALTER CONSTRAINT \
-             {} DEFERRABLE",
-            quoted(&key.name)
-        )));
-    }
+) -> Option<Finding> {
     let is_safe = |action: Action, for_application: &[Action]| {
         action == Action::None || !is_from_sink && for_application.contains(&action)
     };
@@ -119,7 +129,7 @@ fn check_actions(
     {
         "UPDATE"
     } else {
-        return Ok(());
+        return None;
     };
     let (problem, remedy) = if parent.is_counted {
         ("whose view has no key", "give the view a key".into())
@@ -127,8 +137,9 @@ fn check_actions(
         let names = parent.key_sql();
         ("but not to its key", format!("refer to ({names})"))
     };
-    Err(misfit(format!(
+    let subject = subject(parent, key);
+    Some(Finding::misfit(format!(
         "{subject}, {problem}. Its ON {event} action could affect rows whose parent is still in the \
-         view: recreate it with ON {event} NO ACTION and DEFERRABLE, or {remedy}"
+         view; recreate it with ON {event} NO ACTION and DEFERRABLE, or {remedy}"
     )))
 }

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //!   open ──► catalog: what is there ──► fit, foreign_keys: is it safe? ──► Table: names, types, key
+//!                                        └─► inspect: every finding, with its fix
 //!
 //!   write ─► fast ───── replace the checkpoint, deletes, upserts, deletes of parents, commit
 //!              │        (snapshot or many changes: COPY)
@@ -26,16 +27,19 @@ mod claim;
 mod compat;
 mod config;
 mod conversion;
+mod culprit;
 mod ddl;
 mod deferred;
 mod deletes;
 mod drift;
 mod embeddings;
 mod fast;
+mod finding;
 mod fit;
 mod foreign_keys;
 mod form;
 mod former;
+mod inspect;
 mod json;
 mod key_set;
 mod lookup;
@@ -52,6 +56,7 @@ mod rejected;
 mod relation;
 mod removal;
 mod retire;
+mod room;
 mod schema_change;
 mod sink;
 mod soft_delete;
@@ -59,6 +64,7 @@ mod soft_delete_record;
 mod staging;
 mod statements;
 mod table;
+mod truncation;
 mod validate;
 mod work;
 

@@ -50,15 +50,27 @@ impl Table {
 
     /// The condition for keys with this pattern, in a form that rules out a hash join, which would
     /// read the whole table.
+    ///
+    /// `= ANY` does that, but before PostgreSQL 17 the planner may leave it out of the index scan for all
+    /// columns but the first, so the others also get a range. The first has its value several times, which
+    /// makes an index on that column alone look more expensive than the key's.
     pub fn matches_by_index(&self, nulls: NullPattern) -> String {
         let equal = self.key.iter().enumerate().map(|(bit, at)| {
             let (operand, ty) = (self.columns[*at].operand(), &self.columns[*at].sql_type);
+            let value = format!("n.c{at}::{ty}");
+            let range = format!("{operand} BETWEEN {value} AND {value}");
             if self.columns[*at].is_nullable_key && nulls & (1 << bit) != 0 {
                 format!("{operand} {IS_NULL} AND n.c{at} {IS_NULL}")
             } else if ty.ends_with("[]") {
-                format!("{operand} BETWEEN n.c{at}::{ty} AND n.c{at}::{ty}")
+                range
             } else {
-                format!("{operand} = ANY (ARRAY[n.c{at}::{ty}])")
+                match &self.index_order[..] {
+                    [_] => format!("{operand} = ANY (ARRAY[{value}])"),
+                    [first, ..] if first == at => {
+                        format!("{operand} = ANY (ARRAY[{}])", [&*value; 4].join(", "))
+                    }
+                    _ => format!("{operand} = ANY (ARRAY[{value}]) AND {range}"),
+                }
             }
         });
         Vec::from_iter(equal).join(" AND ")

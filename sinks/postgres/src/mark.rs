@@ -44,13 +44,14 @@ pub(crate) fn written_type(column: &Column) -> Option<&str> {
     Some(split(column.comment.as_deref(), WRITTEN)?.1)
 }
 
+/// The comment of a column once it is marked.
+pub(crate) fn as_written(column: &Column, ty: &str) -> String {
+    with(column.comment.as_deref(), WRITTEN, ty)
+}
+
 /// The statement that marks a column.
 pub(crate) fn statement(table: &str, column: &Column, ty: &str) -> String {
-    comment_on_column(
-        table,
-        &column.name,
-        &with(column.comment.as_deref(), WRITTEN, ty),
-    )
+    comment_on_column(table, &column.name, &as_written(column, ty))
 }
 
 /// Whether a column has the mark for soft deletes. See also [`Relation::marks_deletes_in`].

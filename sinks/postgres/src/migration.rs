@@ -151,7 +151,7 @@ impl<H: Postgres + Log> TableSink<H> {
         match outcome {
             Err(Stop::Conflict) => Err(Error::Conflict(self.checkpoint()?)),
             Err(Stop::Refused(refused)) => Err(refusal::error(refused)),
-            Err(Stop::Error(error)) => Err(error),
+            Err(Stop::Error(error) | Stop::Row(error, _)) => Err(error),
             Err(Stop::Drifted) if !self.is_migrating() && self.missing.is_none() => {
                 self.reload(expected)
             }

@@ -8,6 +8,7 @@ use mz_sink_guest::{Error, Info, Level, Log, Result, Sink, StoredView};
 
 use crate::catalog::Relation;
 use crate::claim::Claim;
+use crate::finding::Finding;
 use crate::names::quoted;
 use crate::sink::TableSink;
 use crate::table::{COUNT, ROW_ID, Table};
@@ -80,16 +81,18 @@ impl<H: Postgres + Log> TableSink<H> {
         self.postponed.clone().map_or(Ok(claims), Err)
     }
 
-    /// Returns the error with which the first write would refuse a table, without claiming any.
-    pub(crate) fn check_new_tables(&mut self) -> Result {
-        let stored = self.checkpoint()?;
-        let neighbors = self.neighbors()?;
+    /// Returns the errors with which the first write would refuse tables, without claiming any.
+    pub(crate) fn check_new_tables(&self, stored: Option<&str>) -> Result<Vec<Finding>> {
+        let (neighbors, mut findings) = (self.neighbors()?, Vec::new());
         for (table, found) in self.tables.iter().zip(&self.relations) {
-            if found.exists() && StoredView::find(stored.as_deref(), &table.view).is_none() {
-                self.claim(&neighbors, (table, found), None)?;
+            if found.exists() && StoredView::find(stored, &table.view).is_none() {
+                findings.extend(Finding::of(self.claim(&neighbors, (table, found), None))?);
             }
         }
-        self.postponed.clone().map_or(Ok(()), Err)
+        if findings.is_empty() {
+            findings.extend(Finding::of(self.postponed.clone().map_or(Ok(()), Err))?);
+        }
+        Ok(findings)
     }
 
     /// The columns of a table that hold neither values of the stored `view` nor values derived from them.

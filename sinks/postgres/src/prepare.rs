@@ -6,10 +6,10 @@ use mz_sink_guest::{Error, Level, Log, Result, Sink, StoredView};
 use crate::catalog::{self, Relation};
 use crate::config::OnExisting;
 use crate::conversion::{self, Conversion};
-use crate::fit::{self, Fit};
+use crate::finding::{self, Finding, Severity};
 use crate::sink::{TableSink, new_tables, of_repeatable};
 use crate::table::{self, Table};
-use crate::{foreign_keys, mark, names, refusal, staging};
+use crate::{fit, foreign_keys, mark, names, refusal, staging};
 
 /// Two workers that start at the same time may both create a table. Then the server refuses one of
 /// them with one of these codes.
@@ -21,10 +21,7 @@ impl<H: Postgres + Log> TableSink<H> {
         self.check_server()?;
         match self.look(&self.config.checkpoint_table)? {
             None => self.create(&[self.checkpoint.create()])?,
-            Some(found) => {
-                let remedy = "set another `checkpoint_table` in [sink]";
-                fit::check_relation(&self.checkpoint.table, &found, remedy)?;
-            }
+            Some(found) => finding::first(self.checkpoint_findings(&found))?,
         }
         let stored = self.checkpoint()?;
         let former = StoredView::all(stored.as_deref());
@@ -57,6 +54,11 @@ impl<H: Postgres + Log> TableSink<H> {
         }
         self.find_recreated()?;
         Ok(stored)
+    }
+
+    pub(crate) fn checkpoint_findings(&self, found: &Relation) -> Vec<Finding> {
+        let remedy = "set another `checkpoint_table` in [sink]";
+        fit::check_relation(&self.checkpoint.table, found, remedy)
     }
 
     fn check_tables(
@@ -99,24 +101,32 @@ impl<H: Postgres + Log> TableSink<H> {
             let is_changing = former
                 .iter()
                 .any(|former| former.name == view.name && !former.is_current(view));
-            match fit::check(table, view, found)
-                .and_then(|fit| self.check_conversions(table).map(|()| fit))
+            let mut findings = fit::check(table, view, found);
+            if findings
+                .first()
+                .is_none_or(|first| first.severity == Severity::MissingColumns)
             {
-                Ok(Fit::Good) => {}
-                Ok(Fit::MissingColumns(error)) => missing = missing.or(Some(error)),
-                Err(error @ Error::Permanent(_)) if is_changing => {
-                    missing = missing.or(Some(error))
+                findings.splice(..0, self.conversion_findings(table)?);
+            }
+            match findings.into_iter().next() {
+                Some(first) if is_changing || first.severity == Severity::MissingColumns => {
+                    missing = missing.or(Some(first.into()));
                 }
-                Err(error) => return Err(error),
+                first => finding::first(first)?,
             }
         }
-        foreign_keys::check(&mut tables, &relations, self.config.on_violation)?;
+        finding::first(foreign_keys::check(
+            &mut tables,
+            &relations,
+            self.config.on_violation,
+        ))?;
         (self.tables, self.relations, self.missing) = (tables, relations, missing);
         Ok(())
     }
 
-    /// Refuses a column that would turn every row into a violation.
-    fn check_conversions(&self, table: &Table) -> Result {
+    /// Finds the columns that would turn every row into a violation.
+    pub(crate) fn conversion_findings(&self, table: &Table) -> Result<Vec<Finding>> {
+        let mut findings = Vec::new();
         for column in &table.columns {
             let Some(Conversion { target, .. }) = &column.conversion else {
                 continue;
@@ -129,14 +139,14 @@ impl<H: Postgres + Log> TableSink<H> {
             }
             if !is_readable {
                 let natural = column.form.sql_type();
-                return Err(fit::misfit(format!(
+                findings.push(Finding::misfit(format!(
                     "the column {:?} of the table {} has the type {}, into which PostgreSQL cannot \
-                     read a value of the type {natural}: change it to {natural}, or cast the value in the view",
+                     read a value of the type {natural}; change it to {natural}, or cast the value in the view",
                     column.name, table.sql, column.declared_type
                 )));
             }
         }
-        Ok(())
+        Ok(findings)
     }
 
     /// Checks that `types` has names of types and nothing else, because they become part of SQL.
@@ -210,14 +220,7 @@ impl<H: Postgres + Log> TableSink<H> {
             return Err(refusal::read_only());
         }
         if *has_usage != Value::Bool(true) {
-            let grant = self.grant_on_schema()?;
-            if *has_usage == Value::Bool(false) {
-                let message = format!("the role lacks USAGE on the schema {schema}: run {grant}");
-                return Err(Error::permanent("missing-privilege", message));
-            }
-            let message =
-                format!("the schema {schema} does not exist: run CREATE SCHEMA {schema}; {grant}");
-            return Err(Error::permanent("no-schema", message));
+            finding::first(self.schema_finding(false)?)?;
         }
         if *encoding != Value::Text("UTF8".into()) {
             let message = "the database encoding is not UTF8, so some strings cannot be stored";
@@ -282,12 +285,17 @@ impl<H: Postgres + Log> TableSink<H> {
     }
 
     pub(crate) fn look(&self, name: &str) -> Result<Option<Relation>> {
+        self.look_with(name, name != self.config.checkpoint_table)
+    }
+
+    /// Reads the catalog entry of a table, and with `reads_record` its row in the checkpoint table.
+    pub(crate) fn look_with(&self, name: &str, reads_record: bool) -> Result<Option<Relation>> {
         let look = || {
             let transaction = self.host.begin(&self.config.connection)?;
             // The estimates of recursive queries are high enough for seconds of JIT compilation.
             let no_jit = Statement::new("SET LOCAL jit = off");
             let mut statements = vec![no_jit, catalog::look(&self.config.schema, name)];
-            if name != self.config.checkpoint_table {
+            if reads_record {
                 statements.push(self.checkpoint.read_soft_deletes(name));
             }
             // Dropping the transaction rolls it back without a round trip.
@@ -303,16 +311,15 @@ impl<H: Postgres + Log> TableSink<H> {
     }
 
     /// The problem and its remedy, if the role may not create temporary tables.
-    pub(crate) fn missing_temporary(&self) -> Result<Option<String>> {
+    pub(crate) fn missing_temporary(&self) -> Result<Option<Finding>> {
         let grant = self.run(Statement::new(
             "SELECT format('GRANT TEMPORARY ON DATABASE %I TO %I', current_database(), current_user) \
              WHERE NOT has_database_privilege(current_database(), 'TEMPORARY')",
         ))?;
         Ok(grant.text().map(|grant| {
-            format!(
-                "the role may not create temporary tables, which the sink needs for every snapshot \
-                 after its first, such as after a restart or a schema change; run {grant}"
-            )
+            let problem = "the role may not create temporary tables, which the sink needs for every snapshot \
+                           after its first, such as after a restart or a schema change";
+            Finding::error("missing-privilege", problem.into()).fixed_by(grant.into())
         }))
     }
 
@@ -321,19 +328,40 @@ impl<H: Postgres + Log> TableSink<H> {
         if let Error::Permanent(failure) = &error
             && failure.code == "missing-privilege"
             && failure.message.contains("temporary")
-            && let Ok(Some(message)) = self.missing_temporary()
+            && let Ok(Some(finding)) = self.missing_temporary()
         {
-            return Error::permanent("missing-privilege", message);
+            return finding.into();
         }
         error
     }
 
-    fn grant_on_schema(&self) -> Result<String> {
-        let role = self.run(Statement::new("SELECT current_user::text"))?;
-        Ok(format!(
-            "GRANT USAGE, CREATE ON SCHEMA {} TO {}",
-            names::quoted(&self.config.schema),
-            names::quoted(role.text().unwrap_or_default())
+    /// The finding for a schema that is missing, or that the role may not use. With `must_create`, the role
+    /// also needs the right to create tables in it.
+    pub(crate) fn schema_finding(&self, must_create: bool) -> Result<Option<Finding>> {
+        let asked = "SELECT current_user::text, has_schema_privilege(to_regnamespace($1)::oid, 'USAGE'), \
+                     has_schema_privilege(to_regnamespace($1)::oid, 'CREATE')";
+        let schema = names::quoted(&self.config.schema);
+        let outcome = self.run(Statement::new(asked).param(schema.as_str()))?;
+        let role = names::quoted(outcome.text().unwrap_or_default());
+        let grant = format!("GRANT USAGE, CREATE ON SCHEMA {schema} TO {role}");
+        let problem = match outcome.rows.first().and_then(|row| row.get(1..)) {
+            Some([Value::Null, _]) => {
+                let finding =
+                    Finding::error("no-schema", format!("the schema {schema} does not exist"));
+                return Ok(Some(
+                    finding.fixed_by(format!("CREATE SCHEMA {schema}; {grant}")),
+                ));
+            }
+            Some([Value::Bool(false), _]) => format!("the role lacks USAGE on the schema {schema}"),
+            Some([_, Value::Bool(false)]) if must_create => {
+                format!(
+                    "the sink cannot create its tables, because the role lacks CREATE on the schema {schema}"
+                )
+            }
+            _ => return Ok(None),
+        };
+        Ok(Some(
+            Finding::error("missing-privilege", problem).fixed_by(grant),
         ))
     }
 
@@ -351,12 +379,8 @@ impl<H: Postgres + Log> TableSink<H> {
                 Ok(())
             }
             Err(PostgresError::Refused(refusal)) if refusal.code == "42501" => {
-                let message = format!(
-                    "the sink cannot create its tables: {}. Run {}",
-                    refusal.message,
-                    self.grant_on_schema()?
-                );
-                Err(Error::permanent("missing-privilege", message))
+                finding::first(self.schema_finding(true)?)?;
+                Err(refusal::error(refusal))
             }
             outcome => outcome.map_err(of_repeatable),
         }

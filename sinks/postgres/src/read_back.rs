@@ -197,6 +197,11 @@ impl<H: Postgres + Log> TableSink<H> {
                 .collect()
         };
         let mut normalizations = Some(self.normalizations(view)).filter(|all| !all.is_empty());
+        let triggers = self.relations[view]
+            .triggers
+            .iter()
+            .filter(|trigger| trigger.is_before);
+        let triggers = Vec::from_iter(triggers.map(|trigger| &trigger.name));
         let (mut json, mut room, mut next) = (b"[".to_vec(), u64::from(limit), None);
         let mut values = Vec::new();
         let mut records = records(found);
@@ -227,6 +232,11 @@ impl<H: Postgres + Log> TableSink<H> {
                     json.extend_from_slice(br#""mz:referenced":true,"#);
                 } else if is_first {
                     json.extend_from_slice(br#""mz:rejected":"absent","#);
+                }
+                if is_first && !triggers.is_empty() {
+                    json.extend(
+                        format!("\"mz:triggers\":{},", serde_json::to_string(&triggers)?).bytes(),
+                    );
                 }
                 if let Some(all) = normalizations.take() {
                     json.extend(

@@ -7,6 +7,7 @@ use mz_sink_guest::Error;
 use mz_sink_guest::postgres::{PostgresError, Refusal};
 
 use crate::config::OnViolation;
+use crate::table::Table;
 
 /// The SQLSTATEs of a unique violation and an exclusion violation.
 const COLLISIONS: [&str; 2] = ["23505", "23P01"];
@@ -57,6 +58,28 @@ pub(crate) fn is_collision(refusal: &Refusal) -> bool {
     COLLISIONS.contains(&refusal.code.as_str())
 }
 
+/// Whether a foreign key is violated. PostgreSQL 18 has a SQLSTATE of its own for `RESTRICT`.
+pub(crate) fn is_of_foreign_key(refusal: &Refusal) -> bool {
+    ["23503", "23001"].contains(&refusal.code.as_str())
+}
+
+/// Whether no partition takes the row. Any other failed check has the name of a constraint.
+fn lacks_partition(refusal: &Refusal) -> bool {
+    refusal.code == "23514" && refusal.constraint.is_none() && refusal.table.is_some()
+}
+
+/// Like [`reason`], with the column of `table` whose value is the cause.
+pub(crate) fn reason_in(refusal: &Refusal, table: &Table, column: Option<usize>) -> String {
+    let reason = reason(refusal);
+    match column.map(|at| &table.columns[at]) {
+        Some(column) => format!(
+            "{reason}, in the column {:?} of the type {}",
+            column.name, column.declared_type
+        ),
+        None => reason,
+    }
+}
+
 /// Describes the constraint, column or trigger that has refused a row.
 pub(crate) fn reason(refusal: &Refusal) -> String {
     // The constraints of a domain have no table.
@@ -68,6 +91,9 @@ pub(crate) fn reason(refusal: &Refusal) -> String {
     }
     if let Some(column) = &refusal.column {
         return format!("the column {column:?}{table} (SQLSTATE {code})");
+    }
+    if lacks_partition(refusal) {
+        return format!("the partitions{table}, none of which covers it (SQLSTATE {code})");
     }
     // The server's message has the bytes of the value, without quotes.
     if ["22P05", "22021"].contains(&code.as_str()) {
@@ -88,8 +114,12 @@ pub(crate) fn read_only() -> Error {
     Error::retryable("read-only", message)
 }
 
-/// The error of a write that the database refuses for good.
-pub(crate) fn of_write(refusal: Refusal, on_violation: OnViolation) -> Error {
+/// The error of a write that the database refuses for good. `place` has the table and the column, if known.
+pub(crate) fn of_write(
+    refusal: Refusal,
+    on_violation: OnViolation,
+    place: Option<(&Table, Option<usize>)>,
+) -> Error {
     if !is_about_rows(&refusal) {
         return error(refusal);
     }
@@ -101,7 +131,12 @@ pub(crate) fn of_write(refusal: Refusal, on_violation: OnViolation) -> Error {
              the primary key. Otherwise, correct the rows and run `mz-wasm-sink resnapshot`",
             "the view has no key or the constraint is checked at commit",
         )
-    } else if refusal.code == "23503" {
+    } else if lacks_partition(&refusal) {
+        (
+            ". Create a partition for it, and start the sink again",
+            "the change is a delete",
+        )
+    } else if is_of_foreign_key(&refusal) {
         (
             ": its parent is missing, or it is still referenced. Remove the rows that reference it, \
              drop the foreign key, or correct the view and run `mz-wasm-sink resnapshot` to skip this \
@@ -120,10 +155,15 @@ pub(crate) fn of_write(refusal: Refusal, on_violation: OnViolation) -> Error {
         ),
         OnViolation::Reject => format!("A row cannot become a dead letter if {limit}"),
     };
-    let message = format!(
-        "a row is refused by {}{advice}. {setting}",
-        reason(&refusal)
-    );
+    let problem = match place {
+        Some((table, column)) => format!(
+            "a row of the table {} is refused by {}",
+            table.sql,
+            reason_in(&refusal, table, column)
+        ),
+        None => format!("a row is refused by {}", reason(&refusal)),
+    };
+    let message = format!("{problem}{advice}. {setting}");
     Error::permanent("row-refused", message)
 }
 

@@ -4,6 +4,7 @@ use mz_sink_guest::{Batch, Chunk, Error};
 
 use crate::changes::{Refused, Why};
 use crate::config::OnViolation;
+use crate::culprit::RowKey;
 use crate::null_key::NullKey;
 use crate::table::Table;
 use crate::work::Stop;
@@ -76,11 +77,12 @@ pub(crate) fn reject<B: Batch>(
         };
         if !matches!(why, Why::Nul | Why::NegativeZero) && table.on_violation == OnViolation::Stop {
             let message = format!(
-                "a row of the view {:?} cannot be stored: {message}. Or set `on_violation = \
-                 \"reject\"` in [sink]",
-                table.view
+                "a row of the view {:?} cannot be stored in the table {}: {message}. Or set \
+                 `on_violation = \"reject\"` in [sink]",
+                table.view, table.sql
             );
-            return Err(Error::permanent(code, message).into());
+            let key = RowKey::of_row(table, chunk, *row);
+            return Err(Stop::Row(Error::permanent(code, message), Some(key)));
         }
         let message = if is_key {
             message

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use mz_sink_guest::postgres::{Outcome, Postgres, PostgresError, Refusal, Statement, Value};
+use mz_sink_guest::postgres::{Outcome, Postgres, PostgresError, Statement, Value};
 use mz_sink_guest::{
     Batch, Context, Description, Error, Guarantee, Info, Level, Log, Result, Sink, StoredView, View,
 };
@@ -10,7 +10,7 @@ use mz_sink_guest::{
 use crate::catalog::{Fingerprint, Relation};
 use crate::checkpoint::{self, Checkpoint};
 use crate::claim::Claim;
-use crate::config::{OnViolation, Settings};
+use crate::config::Settings;
 use crate::conversion::Conversion;
 use crate::names::{self, qualified};
 use crate::null_key::NullKey;
@@ -86,7 +86,12 @@ impl<H: Postgres + Log> Sink for TableSink<H> {
             null_keys: BTreeMap::new(),
             avoids_bulk: false,
         };
-        let stored = sink.prepare(tables)?;
+        // An inspection that fails only leaves findings out, so its error is ignored.
+        let stored = sink.prepare(tables).inspect_err(|error| {
+            if let Error::Permanent(_) = error {
+                let _ = sink.inspect();
+            }
+        })?;
         let is_gone = |at: &usize| {
             let view = &sink.views[*at];
             !sink.relations[*at].exists()
@@ -102,6 +107,11 @@ impl<H: Postgres + Log> Sink for TableSink<H> {
         };
         let displaced = sink.displaced(&sink.relations, stored.as_deref());
         sink.obstacle = displaced.or(gone).or(conflict);
+        if sink.obstacle.is_some() || sink.missing.is_some() {
+            let _ = sink.inspect();
+        } else {
+            let _ = sink.report_warnings();
+        }
         if stored.is_none() {
             return Ok((sink, None));
         }
@@ -168,14 +178,17 @@ impl<H: Postgres + Log> Sink for TableSink<H> {
                 Err(Stop::Error(error)) => return Err(error),
                 Err(Stop::Conflict) => return Err(Error::Conflict(self.checkpoint()?)),
                 Err(Stop::Refused(refused)) => {
-                    // A fenced worker's rows may be refused before its checkpoint is compared.
-                    let found = self.checkpoint()?;
-                    if found.as_deref() != expected {
-                        return Err(Error::Conflict(found));
-                    }
-                    if !self.has_drifted()? {
-                        let error = refusal::of_write(refused, self.config.on_violation);
+                    if self.is_final(expected)? {
+                        let error = refusal::of_write(refused, self.config.on_violation, None);
                         return Err(self.with_grant(error));
+                    }
+                }
+                Err(Stop::Row(error, key)) => {
+                    if self.is_final(expected)? {
+                        if let Some(key) = key {
+                            key.report(&self.host);
+                        }
+                        return Err(error);
                     }
                 }
                 Err(Stop::NullKey(view)) => {
@@ -200,6 +213,16 @@ impl<H: Postgres + Log> Sink for TableSink<H> {
 }
 
 impl<H: Postgres + Log> TableSink<H> {
+    /// Whether a refused write would be refused again, because the tables are as the sink has checked them.
+    fn is_final(&mut self, expected: Option<&str>) -> Result<bool> {
+        // A fenced worker's rows may be refused before its checkpoint is compared.
+        let found = self.checkpoint()?;
+        if found.as_deref() != expected {
+            return Err(Error::Conflict(found));
+        }
+        Ok(!self.has_drifted()?)
+    }
+
     /// Writes a batch into the tables as they were last checked.
     fn write_once<B: Batch>(
         &mut self,
@@ -223,7 +246,9 @@ impl<H: Postgres + Log> TableSink<H> {
                 batch.rewind();
                 return self.write_once(batch, expected, next, claims, removals);
             }
-            Err(Stop::Refused(refusal)) if self.can_be_careful(&refusal, &info) => {
+            Err(Stop::Refused(refusal))
+                if refusal::is_about_rows(&refusal) || refusal.code == schema_change::IN_USE =>
+            {
                 let reason = refusal::reason(&refusal);
                 let text = "the database refused a row; retrying the batch to isolate it";
                 self.host.log(Level::Warn, text, &[("by", &reason)]);
@@ -293,15 +318,6 @@ impl<H: Postgres + Log> TableSink<H> {
             work.push(Statement::new("SET LOCAL timezone = 'UTC'"))?;
         }
         Ok(work)
-    }
-
-    fn can_be_careful(&self, refusal: &Refusal, info: &Info) -> bool {
-        let may_delete = info.snapshot_of.len() < self.tables.len();
-        refusal::is_collision(refusal)
-            // The refused value may be the key of a delete whose row was never stored.
-            || refusal::is_about_value(refusal) && may_delete
-            || refusal.code == schema_change::IN_USE
-            || refusal::is_about_rows(refusal) && self.config.on_violation == OnViolation::Reject
     }
 }
 

@@ -7,7 +7,7 @@ use mz_sink_guest::postgres::{Postgres, Statement};
 use mz_sink_guest::{Error, Log, Result};
 
 use crate::catalog::{Column, Relation};
-use crate::fit::misfit;
+use crate::finding::Finding;
 use crate::names::quoted;
 use crate::sink::TableSink;
 use crate::table::{COUNT, Table};
@@ -70,16 +70,16 @@ impl SoftDelete {
     }
 
     /// Checks the column of a table, if it has one yet.
-    pub fn check(&mut self, table: &str, found: &Relation) -> Result {
+    pub fn check(&mut self, table: &str, found: &Relation) -> Result<(), Finding> {
         let Some(column) = found.column(&self.name) else {
             return Ok(());
         };
         let is_time =
             matches!(&*column.ty.name, "timestamp" | "timestamptz") && !column.ty.is_array;
         if !is_time || column.is_not_null || column.has_default {
-            return Err(misfit(format!(
+            return Err(Finding::misfit(format!(
                 "the column {} of the table {table} cannot mark deleted rows, which needs a timestamp \
-                 that allows NULL and has no default: set another `soft_delete_column` in [sink]",
+                 that allows NULL and has no default; set another `soft_delete_column` in [sink]",
                 self.sql
             )));
         }
@@ -130,27 +130,32 @@ impl<H: Postgres + Log> TableSink<H> {
     pub(crate) fn plan_soft_deletes(&self) -> Result<Option<(usize, Vec<String>)>> {
         let mut planned = None;
         for (view, (table, found)) in self.tables.iter().zip(&self.relations).enumerate() {
-            let mut statements = Vec::new();
-            for column in &found.columns {
-                if found.marks_deletes_in(column) && !table.marks_deletes_in(&column.name) {
-                    statements.push(self.release_column(table, column)?);
-                }
-            }
-            if let Some(wanted) = table.soft_delete.as_ref().filter(|_| found.exists()) {
-                match found.column(&wanted.name) {
-                    Some(column) if found.marks_deletes_in(column) => {}
-                    Some(column) => statements.push(self.take_column(table, column)?),
-                    None => {
-                        let (table_sql, name) = (&table.sql, &wanted.sql);
-                        statements
-                            .push(format!("ALTER TABLE {table_sql} ADD COLUMN {name} {TYPE}"));
-                        statements.extend(table.record_soft_delete());
-                    }
-                }
-            }
+            let statements = self.plan_soft_delete(table, found)?;
             planned = planned.or((!statements.is_empty()).then_some((view, statements)));
         }
         Ok(planned)
+    }
+
+    /// The statements that make one table agree with `soft_delete_column`.
+    pub(crate) fn plan_soft_delete(&self, table: &Table, found: &Relation) -> Result<Vec<String>> {
+        let mut statements = Vec::new();
+        for column in &found.columns {
+            if found.marks_deletes_in(column) && !table.marks_deletes_in(&column.name) {
+                statements.push(self.release_column(table, column)?);
+            }
+        }
+        if let Some(wanted) = table.soft_delete.as_ref().filter(|_| found.exists()) {
+            match found.column(&wanted.name) {
+                Some(column) if found.marks_deletes_in(column) => {}
+                Some(column) => statements.push(self.take_column(table, column)?),
+                None => {
+                    let (table_sql, name) = (&table.sql, &wanted.sql);
+                    statements.push(format!("ALTER TABLE {table_sql} ADD COLUMN {name} {TYPE}"));
+                    statements.extend(table.record_soft_delete());
+                }
+            }
+        }
+        Ok(statements)
     }
 
     /// Returns the first view whose column for soft deletes has lost the mark in its comment, with the
@@ -210,41 +215,46 @@ impl<H: Postgres + Log> TableSink<H> {
     }
 
     /// Warns of each constraint under which a marked row keeps its values from the rows of the view.
-    pub(crate) fn blocking_constraints(&self) -> Result<Vec<String>> {
+    pub(crate) fn blocking_constraints(
+        &self,
+        table: &Table,
+        found: &Relation,
+    ) -> Result<Vec<Finding>> {
+        let Some(SoftDelete { name, sql, .. }) = &table.soft_delete else {
+            return Ok(Vec::new());
+        };
+        let query = Statement::new(FULL_INDEXES).param(table.sql.as_str());
+        let indexes = self.run(query.param(name.as_str()))?;
+        let indexes: Vec<(String, Vec<String>, bool, Option<String>)> =
+            serde_json::from_str(indexes.text().unwrap_or("[]"))?;
         let mut warnings = Vec::new();
-        for (table, found) in self.tables.iter().zip(&self.relations) {
-            let Some(SoftDelete { name, sql, .. }) = &table.soft_delete else {
-                continue;
+        for (index, columns, has_expressions, statements) in indexes {
+            let has_key = table.key_columns().all(|key| columns.contains(&key.name));
+            let is_from_view = |name: &String| {
+                table.writes(name) || found.column(name).is_some_and(|column| column.is_generated)
             };
-            let query = Statement::new(FULL_INDEXES).param(table.sql.as_str());
-            let indexes = self.run(query.param(name.as_str()))?;
-            let indexes: Vec<(String, Vec<String>, bool, Option<String>)> =
-                serde_json::from_str(indexes.text().unwrap_or("[]"))?;
-            for (index, columns, has_expressions, statements) in indexes {
-                let has_key = table.key_columns().all(|key| columns.contains(&key.name));
-                let is_from_view = |name: &String| {
-                    table.writes(name) || found.column(name).is_some_and(|it| it.is_generated)
-                };
-                if has_key || !has_expressions && !columns.iter().any(is_from_view) {
-                    continue;
-                }
-                let add = (found.column(name).is_none()).then(|| {
-                    format!(
-                        "ALTER TABLE {} ADD COLUMN IF NOT EXISTS {sql} {TYPE}; ",
-                        table.sql
-                    )
-                });
-                let remedy = match statements {
-                    Some(statements) => format!("run {}{statements}", add.unwrap_or_default()),
-                    None => format!("replace it by one with WHERE ({sql} IS NULL)"),
-                };
-                // `check` shows what follows the first semicolon as the remedy.
-                warnings.push(format!(
-                    "the constraint {index} of the table {} also covers the rows that are marked as \
-                     deleted, so it refuses a row that takes the values of one; {remedy}",
-                    table.sql
-                ));
+            if has_key || !has_expressions && !columns.iter().any(is_from_view) {
+                continue;
             }
+            let problem = format!(
+                "the constraint {index} of the table {} also covers the rows that are marked as deleted, \
+                 so it refuses a row that takes the values of one",
+                table.sql
+            );
+            let add = (found.column(name).is_none()).then(|| {
+                format!(
+                    "ALTER TABLE {} ADD COLUMN IF NOT EXISTS {sql} {TYPE}; ",
+                    table.sql
+                )
+            });
+            warnings.push(match statements {
+                Some(statements) => {
+                    Finding::warning(problem).fixed_by(add.unwrap_or_default() + &statements)
+                }
+                None => Finding::warning(format!(
+                    "{problem}; replace it by one with WHERE ({sql} IS NULL)"
+                )),
+            });
         }
         Ok(warnings)
     }

@@ -18,14 +18,40 @@ use mz_sink_guest::postgres::Statement;
 use crate::changes::Change;
 use crate::lookup::{NullPattern, none_of};
 use crate::relation::Relation;
-use crate::table::{Room, Source, Table};
+use crate::room::Room;
+use crate::table::{Source, Table};
 
 impl Table {
     /// Inserts rows, and updates those that are there.
     pub fn put(&self, chunk: &Chunk, rows: &[Change]) -> Statement {
         let Relation { sql, params } = Relation::new(self, 0..self.columns.len(), chunk, rows);
-        let sql = self.put_from(&sql, &self.null_patterns(chunk, rows));
+        let patterns = self.null_patterns(chunk, rows);
+        let sql = if self.merges && patterns.len() <= 1 {
+            self.merge(&sql, patterns.first().copied().unwrap_or_default())
+        } else {
+            self.put_from(&sql, &patterns)
+        };
         Statement { sql, params }
+    }
+
+    /// Updates or inserts each row in turn, because the lookup allows only a nested loop over `rows`. A
+    /// concurrent insert of the same key fails the statement, and the careful path then repeats it.
+    fn merge(&self, rows: &str, nulls: NullPattern) -> String {
+        let all = || 0..self.columns.len();
+        let set = self.assignments(|at| format!("n.c{at}"));
+        format!(
+            "MERGE INTO {} AS t USING {rows} ON {} WHEN MATCHED THEN {}{set} \
+             WHEN NOT MATCHED THEN INSERT ({}) OVERRIDING SYSTEM VALUE VALUES ({})",
+            self.own_rows,
+            self.matches_by_index(nulls),
+            if set.is_empty() {
+                "DO NOTHING"
+            } else {
+                "UPDATE SET "
+            },
+            self.names(all()),
+            Vec::from_iter(all().map(|at| format!("n.c{at}"))).join(", ")
+        )
     }
 
     /// The SQL that writes the rows of a relation with the names of a [`Relation`]. Their keys have

@@ -13,6 +13,7 @@ use crate::deferred::Deferred;
 use crate::form::Form;
 use crate::names::{self, qualified, quoted};
 use crate::null_key::NullKey;
+use crate::room::Room;
 use crate::schema_change::Ddl;
 use crate::soft_delete::{self, SoftDelete};
 
@@ -40,10 +41,14 @@ pub(crate) struct Table {
     pub columns: Vec<Column>,
     /// Whether existing rows get an `UPDATE`, and are not proposed as inserts first.
     pub updates_first: bool,
-    /// Whether a row trigger may skip an update.
+    /// Whether the table has row triggers, which may skip an update.
     pub has_triggers: bool,
+    /// Whether updates and inserts keep the order of their batch, on which a trigger can depend.
+    pub merges: bool,
     /// Indexes of the columns that identify a row.
     pub key: Vec<usize>,
+    /// The same columns in the order of their index.
+    pub index_order: Vec<usize>,
     /// The handling of a NULL that the key cannot hold. `None` until that is decided.
     pub null_key: Option<NullKey>,
     /// Whether the view has no key, so that equal rows are counted.
@@ -56,6 +61,9 @@ pub(crate) struct Table {
     pub on_violation: OnViolation,
     /// How rows release their unique values, so that they can swap them.
     pub room: Room,
+    /// Whether deleting a row and inserting it again could lose data: rows that refer to it, or its further
+    /// columns.
+    pub has_dependent_data: bool,
     /// Whether the old row stays when its update is rejected, because deleting it could destroy the
     /// application's data: rows that refer to it, or its further columns.
     pub keeps_stale_rows: bool,
@@ -104,21 +112,6 @@ pub(crate) enum Source {
     Count,
     /// A digest of the row.
     RowId,
-}
-
-/// How rows that are written one after another release their unique values, so that they can swap
-/// them. A deferrable constraint needs none of this, because it is checked at commit.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Room {
-    /// No other column than the key has to be unique.
-    NotNeeded,
-    /// Set these columns of all changed rows to NULL first.
-    SetNull(Vec<usize>),
-    /// Delete all changed rows first: nothing refers to them, and all their columns are written again.
-    /// A soft delete releases the values in a partial index.
-    Delete,
-    /// Neither would be safe.
-    None,
 }
 
 impl Table {
@@ -176,6 +169,8 @@ impl Table {
             columns,
             updates_first: false,
             has_triggers: false,
+            merges: false,
+            index_order: key.clone(),
             key,
             null_key: None,
             is_counted,
@@ -184,6 +179,7 @@ impl Table {
             on_existing: config.on_existing,
             on_violation: config.on_violation,
             room: Room::NotNeeded,
+            has_dependent_data: false,
             keeps_stale_rows: false,
             children: Vec::new(),
             deferred: Vec::new(),

@@ -93,7 +93,7 @@ fn misfits<T: Transaction>(
         _ => refusal::is_invalid_input,
     };
     let (mut changed, mut unreadable) = (BTreeSet::new(), Vec::new());
-    let attempt = |part: &[Change]| {
+    let attempt = |work: &mut Work<T>, part: &[Change]| {
         let values = relation::array(table, column, chunk, part);
         let outcome = match work.probe(Statement::new(&sql).param(values), is_invalid)? {
             Ok(outcome) => outcome,
@@ -104,7 +104,7 @@ fn misfits<T: Transaction>(
         changed.extend(found.iter().filter_map(|at| Some(part.get(*at)?.row)));
         Ok(None)
     };
-    bisect(rows, attempt, |change, _| {
+    bisect(work, rows, attempt, |_, change, _| {
         unreadable.push(change.row);
         Ok(())
     })?;

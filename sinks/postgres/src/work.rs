@@ -5,6 +5,7 @@ use mz_sink_guest::postgres::{Outcome, PostgresError, Refusal, Statement, Transa
 use mz_sink_guest::{Error, PullError};
 
 use crate::catalog::Fingerprint;
+use crate::culprit::RowKey;
 use crate::read_back::FORMATS;
 use crate::refusal;
 use crate::schema_change::{Ddl, name_locked};
@@ -32,6 +33,8 @@ pub(crate) enum Stop {
     NullKey(usize),
     /// The database refused a statement.
     Refused(Refusal),
+    /// A row cannot be written, and `on_violation` does not let the sink continue.
+    Row(Error, Option<RowKey>),
     Error(Error),
 }
 
@@ -136,6 +139,21 @@ impl<T: Transaction> Work<T> {
 
     /// Changes a table. Its readers wait from here until the commit.
     pub fn alter(&mut self, ddl: &Ddl) -> Result<(), Stop> {
+        self.run_ddl(ddl, |error| ddl.failed(error))
+    }
+
+    /// Like [`Self::alter`], but after rows have been written. A changed column makes the server check its
+    /// foreign keys at once, even deferred ones, so the same statements may succeed before those rows.
+    pub fn alter_after_rows(&mut self, ddl: &Ddl) -> Result<(), Stop> {
+        self.run_ddl(ddl, |error| match error {
+            PostgresError::Refused(refused) if refusal::is_of_foreign_key(&refused) => {
+                Stop::Refused(refused)
+            }
+            error => ddl.failed(error),
+        })
+    }
+
+    fn run_ddl(&mut self, ddl: &Ddl, failed: impl Fn(PostgresError) -> Stop) -> Result<(), Stop> {
         // A fenced worker stops here, before it asks for the lock.
         self.run(Statement::new(format!(
             "SET LOCAL lock_timeout = {}",
@@ -153,7 +171,7 @@ impl<T: Transaction> Work<T> {
         let mut outcomes = self
             .transaction
             .run_all(statements.collect())
-            .map_err(|error| ddl.failed(error))?;
+            .map_err(failed)?;
         self.fingerprint.reset(outcomes.pop().unwrap_or_default());
         Ok(())
     }

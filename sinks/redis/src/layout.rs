@@ -1,9 +1,9 @@
 //! How the rows of each view become keys and values.
 
 pub(crate) use mz_sink_guest::wording::invalid;
-use mz_sink_guest::{Chunk, ColumnType, Result, Values, View};
+use mz_sink_guest::{Chunk, ColumnType, Log, Result, Values, View};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
-use redis_fence::{Action, Pattern, Shape, split_template};
+use redis_fence::{Action, Pattern, Shape, report_all, split_template};
 
 use crate::expiry::ExpiryPolicy;
 use crate::settings::{RowFormat, Settings, ViewSettings};
@@ -34,7 +34,11 @@ pub(crate) type Rejection = (&'static str, &'static str);
 pub(crate) const TOO_LARGE: Rejection = ("row-too-large", "the row exceeds sink.max_row_bytes");
 
 /// Validates the settings against the views.
-pub(crate) fn layouts(settings: &Settings, views: Vec<View>) -> Result<Vec<Layout>> {
+pub(crate) fn layouts(
+    host: &impl Log,
+    settings: &Settings,
+    views: Vec<View>,
+) -> Result<Vec<Layout>> {
     if let Some(name) = settings
         .views
         .keys()
@@ -47,7 +51,7 @@ pub(crate) fn layouts(settings: &Settings, views: Vec<View>) -> Result<Vec<Layou
         )));
     }
     let mut layouts: Vec<Layout> = Vec::new();
-    for view in views {
+    let add = |view: View| {
         let own = settings.views.get(&view.name).cloned().unwrap_or_default();
         let expiry = ExpiryPolicy::new(&view, &own, settings)?;
         let layout = Layout::new(view, &own, settings.format, expiry)?;
@@ -61,7 +65,9 @@ pub(crate) fn layouts(settings: &Settings, views: Vec<View>) -> Result<Vec<Layou
             )));
         }
         layouts.push(layout);
-    }
+        Ok(())
+    };
+    report_all(host, views.into_iter().map(add))?;
     Ok(layouts)
 }
 

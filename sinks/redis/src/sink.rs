@@ -32,7 +32,7 @@ impl<H: Redis + Log> Sink for RedisSink<H> {
 
     fn open(host: H, context: Context<Settings>) -> Result<(Self, Option<String>)> {
         let settings = context.config;
-        let layouts = layout::layouts(&settings, context.views)?;
+        let layouts = layout::layouts(&host, &settings, context.views)?;
         let mut rules = Vec::new();
         for layout in &layouts {
             let is_hash = layout.format == Format::Row(RowFormat::Hash);

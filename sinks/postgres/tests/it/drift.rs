@@ -47,6 +47,8 @@ fn a_recreated_table_stops_the_sink_across_restarts_until_a_snapshot_commits() {
             false,
         ),
         ("ALTER TABLE t DROP n, ADD n numeric", false),
+        ("TRUNCATE t", false),
+        ("TRUNCATE t", true),
     ] {
         let mut world = running();
         world.run(change);
@@ -148,4 +150,53 @@ fn the_advice_for_a_dropped_table_works_with_several_views() {
     world.start().unwrap();
     world.snapshot(&["0 + 1", "1 + 2"]).unwrap();
     assert_eq!(world.query("TABLE a; TABLE b"), ["1", "2"]);
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_rewrite_is_not_taken_for_a_truncation() {
+    let mut world = running();
+    for is_reopened in [false, true] {
+        for change in ["0 + 1|1|a", "0 - 1"] {
+            world.write(&[change]).unwrap();
+            for rewrite in [
+                "VACUUM FULL t",
+                "CLUSTER t USING t_pkey",
+                "ALTER TABLE t ALTER n TYPE numeric USING n + 0",
+                "GRANT SELECT ON t TO PUBLIC",
+                "REINDEX TABLE t",
+            ] {
+                world.run(rewrite);
+                if is_reopened {
+                    world.start().unwrap();
+                }
+                assert_eq!(world.write(&[]), Ok(()), "{rewrite} after {change}");
+            }
+        }
+    }
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_truncated_partition_is_a_warning_unless_the_table_is_empty() {
+    let mut world = partitioned();
+    world.run("CREATE TABLE t2 PARTITION OF t FOR VALUES FROM (10) TO (20)");
+    world.write(&["0 + 10|c"]).unwrap();
+    world.run("TRUNCATE t1");
+    world.write(&["0 + 11|d"]).unwrap();
+    assert!(
+        world
+            .server
+            .logs
+            .lock()
+            .unwrap()
+            .concat()
+            .contains("may have been truncated")
+    );
+    world.run("TRUNCATE t");
+    assert!(
+        permanent(world.write(&["0 + 12|e"]))
+            .1
+            .contains("was truncated")
+    );
 }

@@ -57,6 +57,8 @@ fn a_parent_stays_while_its_child_is_in_a_view() {
     let mut world = shop(defaults());
     let (_, text) = permanent(world.write(&["0 - 1"]));
     assert!(text.contains("orders_customer_fkey"), "{text}");
+    let key = r#"the row of the table "public"."customers" has the key ("id") = (1)"#;
+    assert_eq!(*world.server.failed_row.lock().unwrap(), key);
     world.config = json!({ "on_violation": "reject" });
     world.start().unwrap();
     world.write(&["0 - 1", "1 - 10"]).unwrap();
@@ -234,5 +236,17 @@ fn a_parent_that_is_replaced_a_batch_before_its_child_moves_needs_a_snapshot() {
             .snapshot(&["0 + 4|a", "1 + 10|4|x", "2 + 100|10"])
             .unwrap();
         assert_eq!(world.query(ORDER), ["10|4|x"]);
+    }
+}
+
+/// PostgreSQL 18 has a SQLSTATE of its own for this.
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_delete_that_restrict_forbids_is_explained() {
+    let mut world = shop(defaults());
+    world.run("CREATE TABLE app (line int REFERENCES lines ON DELETE RESTRICT); INSERT INTO app VALUES (100)");
+    let (_, text) = permanent(world.write(&["2 - 100"]));
+    for part in [r#""public"."lines""#, "app_line_fkey", "still referenced"] {
+        assert!(text.contains(part), "{text}");
     }
 }

@@ -100,6 +100,7 @@ fn changes_with_nulls_read_only_their_own_rows() {
              CREATE CONSTRAINT TRIGGER note AFTER UPDATE ON mz_wasm_sink INITIALLY DEFERRED
                FOR EACH ROW EXECUTE FUNCTION note()"
         ));
+        world.start().unwrap();
         // The counters of a session include its earlier transactions.
         world.server.disconnect();
         let or_null = |value: usize| {

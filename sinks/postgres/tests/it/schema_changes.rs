@@ -1,13 +1,10 @@
 //! Views whose columns or keys change, and views that are removed.
 
 use mz_sink_guest::Error;
-use mz_sink_guest::embeddings::StoresEmbeddings;
-use mz_sink_guest::{Context, Sink};
-use postgres_sink::TableSink;
 use serde_json::json;
 
 use crate::deployment::{deployed, t};
-use crate::rows::{for_sink, view};
+use crate::rows::view;
 use crate::server::RUNTIME;
 use crate::world::{defaults, permanent};
 
@@ -223,19 +220,10 @@ fn a_schema_change_that_a_reader_blocks_names_the_table_and_asks_for_a_retry() {
 fn a_role_without_temporary_tables_is_given_the_grant_by_check_and_by_a_snapshot() {
     let mut world = deployed(t("id integer"), defaults(), &["0 + 1"]);
     let name = world.database.name().to_owned();
-    let diagnose = |world: &crate::world::World| {
-        let context = Context {
-            sink_id: world.sink_id.into(),
-            config: serde_json::from_value(defaults()).unwrap(),
-            views: world.views.iter().map(for_sink).collect(),
-        };
-        let (mut sink, _) = TableSink::open(world.server.clone(), context).unwrap();
-        sink.diagnose_target().unwrap()
-    };
     world.run(&format!(
         "REVOKE TEMPORARY ON DATABASE {name} FROM PUBLIC, {name}"
     ));
-    let warnings = diagnose(&world);
+    let warnings = world.warnings().unwrap();
     assert!(warnings[0].ends_with(&format!("run GRANT TEMPORARY ON DATABASE {name} TO {name}")));
     for (columns, row) in [("id integer", "0 + 2"), ("id integer, v text", "0 + 2|a")] {
         let (_, message) = permanent(world.swap(columns, &[row]));
@@ -243,5 +231,43 @@ fn a_role_without_temporary_tables_is_given_the_grant_by_check_and_by_a_snapshot
     }
     world.follow_advice(&warnings[0]);
     world.deploy(&["0 + 2|a"]).unwrap();
-    assert!(diagnose(&world).is_empty());
+    assert!(world.warnings().unwrap().is_empty());
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_kept_column_does_not_make_the_row_of_a_rejected_update_stale() {
+    let rows = ["0 + 1|a|x", "0 + 2|b|y", "0 + 3|c|z", "0 + 4|d|w"];
+    let mut world = deployed(t("id integer, v text, old text"), defaults(), &rows);
+    world.run("ALTER TABLE t ALTER v SET NOT NULL, ADD UNIQUE (v)");
+    world
+        .swap(
+            "id integer, v text",
+            &["0 + 1|\0", "0 + 2|b", "0 + 3|c", "0 + 4|d"],
+        )
+        .unwrap();
+    // The rows 3 and 4 pass a value on, and do not lose the kept column for that.
+    world.write(&["0 + 2|\0", "0 + 3|d", "0 + 4|e"]).unwrap();
+    assert_eq!(world.query(ALL), ["3|d|z", "4|e|w"]);
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn the_key_of_a_parent_is_widened_while_its_child_gets_a_row() {
+    let views = |ty: &str| {
+        vec![
+            view("t", &format!("id {ty}"), &["id"]),
+            view("c", "id integer, t integer", &["id"]),
+        ]
+    };
+    let mut world = deployed(views("integer"), defaults(), &["0 + 1", "1 + 7|1"]);
+    world.run("ALTER TABLE c ADD FOREIGN KEY (t) REFERENCES t DEFERRABLE");
+    world.views = views("bigint");
+    world
+        .deploy(&["0 + 1", "0 + 2", "1 + 7|1", "1 + 8|2"])
+        .unwrap();
+    assert_eq!(
+        world.query("SELECT c.id, pg_typeof(t.id) FROM c JOIN t ON c.t = t.id ORDER BY 1"),
+        ["7|bigint", "8|bigint"]
+    );
 }

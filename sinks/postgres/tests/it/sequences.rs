@@ -1,11 +1,8 @@
 //! Tables with an id of their own beside the view's key.
 
-use mz_sink_guest::embeddings::StoresEmbeddings;
-use mz_sink_guest::{Context, Sink};
-use postgres_sink::TableSink;
 use serde_json::json;
 
-use crate::rows::{for_sink, view};
+use crate::rows::view;
 use crate::server::RUNTIME;
 use crate::world::{World, permanent};
 
@@ -97,7 +94,7 @@ fn an_exhausted_sequence_stops_only_inserts_and_rejects_no_row() {
 
 #[test]
 #[ignore = "needs PostgreSQL"]
-fn only_a_table_without_a_sequence_has_its_updates_proposed_to_triggers() {
+fn triggers_see_an_update_only_as_an_update() {
     let [with, without] = ["serial", "int"].map(|id| {
         let mut world = items(id);
         world.run(
@@ -112,13 +109,11 @@ fn only_a_table_without_a_sequence_has_its_updates_proposed_to_triggers() {
             ));
         }
         world.write(&["0 + 10|green tea", "0 + 30|cocoa"]).unwrap();
-        world.start().unwrap();
-        assert_eq!(warnings(&world).is_empty(), id == "serial");
         world.query("SELECT event FROM fired ORDER BY event")
     });
-    let proposal = Vec::from_iter(without.iter().filter(|event| !with.contains(event)));
-    assert_eq!((with.len(), without.len()), (8, 9));
-    assert_eq!(proposal, ["BEFORE INSERT ROW green tea"]);
+    assert_eq!(with, without);
+    assert_eq!(with.len(), 8, "{with:?}");
+    assert!(!with.contains(&"BEFORE INSERT ROW green tea".into()));
 }
 
 #[test]
@@ -263,17 +258,92 @@ fn an_insert_trigger_that_reads_the_id_gets_a_new_one() {
 
 #[test]
 #[ignore = "needs PostgreSQL"]
-fn an_insert_trigger_also_runs_for_updates_and_the_check_names_the_cost() {
-    for events in ["INSERT", "INSERT OR UPDATE OF sku"] {
-        let mut world = with_trigger(events, "", "NEW.name := upper(NEW.name); RETURN NEW");
-        world.write(&["0 + 10|green tea"]).unwrap();
-        assert_eq!(world.query(ALL), ["1|10|GREEN TEA", "2|20|coffee"]);
-        let warnings = warnings(&world).concat();
+fn an_insert_trigger_keeps_its_creation_times_and_costs_no_ids() {
+    for events in ["INSERT", "INSERT OR UPDATE OF name"] {
+        let mut world = with_trigger(
+            events,
+            "",
+            "IF TG_OP = 'INSERT' THEN NEW.created := NEW.name; END IF; RETURN NEW",
+        );
+        world.run("ALTER TABLE items ADD created text NOT NULL DEFAULT 'old'");
+        assert_eq!(world.warnings().unwrap(), [""; 0]);
+        // The trigger alone fills the column.
+        world.run("ALTER TABLE items ALTER created DROP DEFAULT");
         assert!(
-            warnings.contains(r#"trigger "screen""#) && warnings.contains("uses up an id"),
-            "{warnings}"
+            world
+                .warnings()
+                .unwrap()
+                .concat()
+                .contains(r#"such as "screen" fills it"#)
+        );
+        world.write(&["0 + 10|green tea", "0 + 20|mocha"]).unwrap();
+        world.write(&["0 + 30|cocoa"]).unwrap();
+        world.write(&["0 + 30|chocolate"]).unwrap();
+        assert_eq!(
+            world.query("TABLE items ORDER BY id"),
+            [
+                "1|10|green tea|old",
+                "2|20|mocha|old",
+                "3|30|chocolate|cocoa"
+            ]
         );
     }
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_row_is_found_by_its_whole_key_although_one_prefix_has_most_rows() {
+    // A row trigger makes the sink use another statement.
+    for level in ["STATEMENT", "ROW WHEN (NEW.item = 300)"] {
+        let schema = format!(
+            "CREATE TABLE items (id serial PRIMARY KEY, customer int, item int, name text, UNIQUE (customer, item));
+             CREATE INDEX ON items (customer);
+             CREATE TABLE reads (rows bigint);
+             CREATE FUNCTION count_reads() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+               INSERT INTO public.reads SELECT seq_tup_read + idx_tup_fetch FROM pg_stat_xact_user_tables
+               WHERE relname = 'items'; RETURN NULL; END $$;
+             CREATE TRIGGER count_reads AFTER UPDATE ON items FOR EACH {level} EXECUTE FUNCTION count_reads()"
+        );
+        let views = vec![view(
+            "items",
+            "item integer, customer integer, name text",
+            &["item", "customer"],
+        )];
+        let mut world = World::open(views, json!({}), &schema);
+        world.snapshot(&[]).unwrap();
+        world.run(
+            "INSERT INTO items (customer, item) SELECT n, 1 FROM generate_series(2, 20000) n
+             UNION ALL SELECT 1, n FROM generate_series(1, 1000) n; ANALYZE items",
+        );
+        world.server.disconnect();
+        let rows = Vec::from_iter((1..=300).map(|item| format!("0 + {item}|1|new")));
+        world
+            .write(&Vec::from_iter(rows.iter().map(String::as_str)))
+            .unwrap();
+        assert_eq!(world.query("SELECT rows FROM reads"), ["300"], "{level}");
+    }
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn rows_exchange_a_nullable_unique_value_beside_other_unique_columns() {
+    let schema = "CREATE TABLE items (id serial PRIMARY KEY, sku int UNIQUE, name text UNIQUE,
+        code int NOT NULL UNIQUE, token text DEFAULT gen_random_uuid()); CREATE UNIQUE INDEX ON items (lower(token))";
+    let views = vec![view(
+        "items",
+        "sku integer, name text, code integer",
+        &["sku"],
+    )];
+    let mut world = World::open(views, json!({}), schema);
+    world
+        .snapshot(&["0 + 10|tea|1", "0 + 20|coffee|2"])
+        .unwrap();
+    world.write(&["0 + 10|coffee|2", "0 + 20|tea|3"]).unwrap();
+    assert_eq!(world.query(ALL), ["1|10|coffee", "2|20|tea"]);
+    world
+        .snapshot(&["0 + 10|tea|2", "0 + 20|coffee|3"])
+        .unwrap();
+    assert_eq!(world.query(ALL), ["1|10|tea", "2|20|coffee"]);
 }
 
 #[test]
@@ -296,7 +366,7 @@ fn a_trigger_that_fires_for_updates_costs_no_ids_whatever_its_source() {
             world.query(ALL),
             [&format!("1|10|{name}"), "2|20|coffee", "3|30|3"]
         );
-        assert_eq!(warnings(&world), [""; 0]);
+        assert_eq!(world.warnings().unwrap(), [""; 0]);
     }
 }
 
@@ -324,15 +394,4 @@ fn with_trigger(events: &str, condition: &str, body: &str) -> World {
     ));
     world.start().unwrap();
     world
-}
-
-/// The warnings of `check`.
-fn warnings(world: &World) -> Vec<String> {
-    let context = Context {
-        sink_id: world.sink_id.into(),
-        config: serde_json::from_value(world.config.clone()).unwrap(),
-        views: world.views.iter().map(for_sink).collect(),
-    };
-    let (mut sink, _) = TableSink::open(world.server.clone(), context).unwrap();
-    sink.diagnose_target().unwrap()
 }

@@ -26,10 +26,22 @@ pub struct Server {
     pub calls: Arc<Mutex<Vec<&'static str>>>,
     /// The log lines of the sink.
     pub logs: Arc<Mutex<Vec<String>>>,
+    /// The findings that the sink has reported.
+    pub findings: Arc<Mutex<Vec<Finding>>>,
+    /// The key of the row at which the sink has last failed.
+    pub failed_row: Arc<Mutex<String>>,
     /// The embeddings service.
     pub service: Service,
     /// Connections without a transaction, with the URL that they were made for.
     idle: Arc<Mutex<Vec<(String, Client)>>>,
+}
+
+/// A log line with the field `mz:finding`.
+#[derive(Debug)]
+pub struct Finding {
+    pub level: Level,
+    pub text: String,
+    pub sql: String,
 }
 
 /// The state of the embeddings service.
@@ -46,6 +58,8 @@ impl Server {
             url,
             calls: Arc::default(),
             logs: Arc::default(),
+            findings: Arc::default(),
+            failed_row: Arc::default(),
             service: Service::default(),
             idle: Arc::default(),
         }
@@ -87,6 +101,20 @@ fn keep(server: &Server, client: Client) {
 
 impl Log for Server {
     fn log(&self, level: Level, message: &str, fields: &[(&str, &str)]) {
+        match *fields {
+            [("mz:finding", sql)] => {
+                let (text, sql) = (message.into(), sql.into());
+                return self
+                    .findings
+                    .lock()
+                    .unwrap()
+                    .push(Finding { level, text, sql });
+            }
+            [("mz:traceback", "row")] => {
+                return message.clone_into(&mut self.failed_row.lock().unwrap());
+            }
+            _ => {}
+        }
         let line = format!("{level:?} {message} {fields:?}");
         eprintln!("{line}");
         self.logs.lock().unwrap().push(line);

@@ -1,13 +1,11 @@
 //! A row that leaves its view is marked, and nothing but the user destroys a marked row.
 
-use mz_sink_guest::embeddings::StoresEmbeddings;
-use mz_sink_guest::{Context, Error, Sink};
-use postgres_sink::TableSink;
+use mz_sink_guest::Error;
 use serde_json::{Value, json};
 
 use crate::deployment::{deployed, t};
-use crate::rows::{for_sink, view};
-use crate::world::{Outcome, World, defaults, permanent};
+use crate::rows::view;
+use crate::world::{World, defaults, permanent};
 
 const COLUMNS: &str = "id integer, v text";
 const ALL: &str = "SELECT id, v, gone IS NOT NULL FROM t ORDER BY id";
@@ -36,17 +34,6 @@ impl World {
         );
         self.follow_advice(&text);
     }
-}
-
-fn diagnose(world: &World) -> Outcome<Vec<String>> {
-    let context = Context {
-        sink_id: world.sink_id.into(),
-        config: serde_json::from_value(world.config.clone()).unwrap(),
-        views: world.views.iter().map(for_sink).collect(),
-    };
-    TableSink::open(world.server.clone(), context)?
-        .0
-        .diagnose_target()
 }
 
 #[test]
@@ -198,7 +185,7 @@ fn without_the_setting_nothing_is_written_until_the_marked_rows_are_purged() {
     ] {
         let mut world = archive();
         (world.sink_id, world.config) = (sink_id, config);
-        assert_eq!(permanent(diagnose(&world).map(drop)).0, "marked-rows");
+        assert_eq!(permanent(world.warnings().map(drop)).0, "marked-rows");
         let (code, text) = permanent(world.deploy(&["0 + 1|c"]));
         assert_eq!(code, "marked-rows");
         assert_eq!(world.query(ALL), ["1|a|f", "2|b|t"]);
@@ -281,11 +268,11 @@ fn check_gives_the_partial_index_for_a_constraint_that_marked_rows_would_block()
             "CREATE TABLE t (id int PRIMARY KEY, v text, own serial UNIQUE, UNIQUE (id, v)); {constraint}"
         );
         let mut world = World::new(t(COLUMNS), soft(), &before);
-        let warnings = diagnose(&world).unwrap();
+        let warnings = world.warnings().unwrap();
         assert_eq!(warnings.len(), 1, "{warnings:?}");
         let (_, remedy) = warnings[0].split_once("; ").unwrap();
         world.run(remedy.strip_prefix("run ").unwrap());
-        assert_eq!(diagnose(&world).unwrap(), [""; 0]);
+        assert_eq!(world.warnings().unwrap(), [""; 0]);
         world.deploy(&["0 + 1|a"]).unwrap();
         world.write(&["0 - 1|NULL", "0 + 2|a"]).unwrap();
         assert_eq!(world.query(ALL), ["1|a|t", "2|a|f"]);
@@ -303,7 +290,7 @@ fn a_column_of_marks_that_is_dropped_between_two_runs_needs_a_snapshot() {
         let mut world = archive();
         world.run(&format!("ALTER TABLE t {change}"));
         world.config = config;
-        assert_eq!(permanent(diagnose(&world).map(drop)).0, "table-changed");
+        assert_eq!(permanent(world.warnings().map(drop)).0, "table-changed");
         for _ in 0..2 {
             world.start().unwrap();
             let (code, text) = permanent(world.write(&["0 + 3|c"]));
@@ -430,7 +417,7 @@ fn a_changed_key_overwrites_a_marked_row_only_with_the_consent_of_the_user() {
     // The row 2 has left the view while the sink was stopped, so it has no mark yet.
     let mut world = deployed(t(COLUMNS), soft(), &["0 + 1|a", "0 + 2|b"]);
     world.views = vec![view("t", COLUMNS, &["v"])];
-    assert_eq!(permanent(diagnose(&world).map(drop)).0, "marked-rows");
+    assert_eq!(permanent(world.warnings().map(drop)).0, "marked-rows");
     assert_eq!(permanent(world.deploy(&["0 + 5|b"])).0, "marked-rows");
     world.config["tables"]["t"]["name"] = "u".into();
     world.deploy(&["0 + 5|b"]).unwrap();
@@ -468,7 +455,7 @@ fn only_the_user_deletes_rows_that_have_no_value_for_a_new_key() {
             world.accept_new_key(snapshot);
         }
         let (code, text) = permanent(world.deploy(snapshot));
-        assert_eq!(permanent(diagnose(&world).map(drop)).1, text);
+        assert_eq!(permanent(world.warnings().map(drop)).1, text);
         assert!(!text.contains("(NULL"), "{text}");
         assert_eq!((&*code, world.query(ALL).len()), ("ddl-refused", 3));
         world.follow_advice(&text);
@@ -518,7 +505,7 @@ fn rows_can_still_exchange_values_after_the_advice_for_a_deferrable_constraint()
             "CREATE TABLE t (id int PRIMARY KEY, v varchar(9) NOT NULL, \"N\" int DEFAULT 0, UNIQUE (v, \"N\") {timing})"
         );
         let mut world = World::new(t(COLUMNS), soft(), &before);
-        let warning = diagnose(&world).unwrap().remove(0);
+        let warning = world.warnings().unwrap().remove(0);
         let exclude = format!("EXCLUDE (v WITH =, \"N\" WITH =) WHERE (gone IS NULL) {timing}");
         assert!(warning.ends_with(&exclude), "{warning}");
         world.follow_advice(&warning);

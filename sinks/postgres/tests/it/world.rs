@@ -1,7 +1,7 @@
 //! A sink with a database of its own.
 
-use mz_sink_guest::embeddings::WithEmbeddings;
-use mz_sink_guest::{Context, Error, Info, ReadBack, Sink};
+use mz_sink_guest::embeddings::{StoresEmbeddings, WithEmbeddings};
+use mz_sink_guest::{Context, Error, Info, Level, ReadBack, Sink};
 use mz_sink_protocol::types as core;
 use postgres_server::Database;
 use postgres_sink::TableSink;
@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use tokio_postgres::{Client, SimpleQueryMessage};
 
 use crate::rows::{self, Row, TestBatch};
-use crate::server::{RUNTIME, Server};
+use crate::server::{Finding, RUNTIME, Server};
 
 pub type Outcome<T = ()> = Result<T, Error>;
 
@@ -79,6 +79,31 @@ impl World {
         self.checkpoint = stored;
         self.sink = Some(sink);
         Ok(())
+    }
+
+    /// Calls the sink as `check` does, and returns its first error and all its findings.
+    pub fn check(&self) -> (Outcome, Vec<Finding>) {
+        let context = Context {
+            sink_id: self.sink_id.into(),
+            config: serde_json::from_value(self.config.clone()).unwrap(),
+            views: self.views.iter().map(rows::for_sink).collect(),
+        };
+        self.server.findings.lock().unwrap().clear();
+        let opened = TableSink::open(self.server.clone(), context);
+        let outcome = opened.and_then(|(mut sink, _)| sink.diagnose_target().map(drop));
+        (
+            outcome,
+            std::mem::take(&mut self.server.findings.lock().unwrap()),
+        )
+    }
+
+    /// The warnings of `check`, or its first error.
+    pub fn warnings(&self) -> Outcome<Vec<String>> {
+        let (outcome, findings) = self.check();
+        let warnings = findings
+            .into_iter()
+            .filter(|finding| finding.level == Level::Warn);
+        outcome.map(|()| warnings.map(|finding| finding.text).collect())
     }
 
     /// Writes changes, each such as `0 + 7|Ada`: view, insert or delete, values.

@@ -75,7 +75,8 @@ impl<H: Redis + Log> Store<H> {
         )
     }
 
-    /// Returns the error with which [`Write::claim`] would refuse a new pattern, without writing.
+    /// Reports each error with which [`Write::claim`] would refuse a new pattern, and returns the first.
+    /// Writes nothing.
     pub fn check_claim(
         &self,
         claim: &Claim<'_>,
@@ -84,7 +85,7 @@ impl<H: Redis + Log> Store<H> {
         let own = self.with_copies(self.owner()?)?;
         let peers = self.peers()?;
         let is_new = |pattern: &&Pattern| own.patterns().all(|own| own != *pattern);
-        for pattern in claim.patterns.iter().filter(is_new) {
+        let check_pattern = |pattern| {
             let refuses = |peer| refusal(&own, peer, pattern, claim.takes_over);
             peers.known.iter().find_map(refuses).map_or(Ok(()), Err)?;
             let candidate = Candidate {
@@ -93,9 +94,12 @@ impl<H: Redis + Log> Store<H> {
                 has_hidden_peers: peers.is_incomplete,
                 written: &own.owned,
             };
-            check(self, &candidate)?;
-        }
-        Ok(())
+            check(self, &candidate).map(drop)
+        };
+        report_all(
+            &self.host,
+            claim.patterns.iter().filter(is_new).map(check_pattern),
+        )
     }
 
     pub(crate) fn warn_of_hidden_peers(&mut self) {
@@ -134,7 +138,7 @@ impl<H: Redis + Log> Write<'_, H> {
         if !new.is_empty() {
             self.store_ownership(None, &own.record)?;
         }
-        let result = self.contend(claim, &mut own, &new, check);
+        let result = self.contend(claim, &mut own, &new, &check);
         own.record.claiming.clear();
         match result {
             Ok(()) => {
@@ -151,6 +155,10 @@ impl<H: Redis + Log> Write<'_, H> {
             // A claim that stays published would block other sinks.
             Err(Error::Permanent(failure)) => {
                 self.store_ownership(Some(&own.owned), &own.record)?;
+                // The other patterns may be refused too. This only reports them.
+                if claim.patterns.len() > 1 {
+                    let _ = self.store.check_claim(claim, &check);
+                }
                 Err(Error::Permanent(failure))
             }
             Err(error) => Err(error),
@@ -374,4 +382,20 @@ pub(crate) fn displaced(successor: &str) -> Error {
              run `resnapshot` for this sink"
         ),
     )
+}
+
+/// Reports each permanent error among `results` as a finding, and returns the first error.
+pub fn report_all(host: &impl Log, results: impl Iterator<Item = Result>) -> Result {
+    let mut first = Ok(());
+    for result in results {
+        match &result {
+            Err(Error::Permanent(failure)) => {
+                host.log(Level::Error, &failure.message, &[("mz:finding", "")])
+            }
+            Err(_) => return first.and(result),
+            Ok(()) => {}
+        }
+        first = first.and(result);
+    }
+    first
 }

@@ -30,7 +30,7 @@ mod store;
 mod watch;
 mod write;
 
-pub use claim::{Candidate, Claim};
+pub use claim::{Candidate, Claim, report_all};
 pub use memory::OUT_OF_MEMORY;
 pub use operation::{Action, Expiry, Operation};
 pub use ownership::{ExpiryRule, Owner};

@@ -233,3 +233,22 @@ async fn serve_does_not_bring_back_a_retired_sink() {
     serve.until_logged("needs an operator").await;
     assert_eq!(redis.keys("user:*").await.unwrap(), [""; 0]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Redis"]
+async fn check_and_run_report_the_foreign_keys_of_every_view() {
+    let redis = Redis::start().await.unwrap();
+    let tables = [filled(&redis, 1).await, filled(&redis, 1).await];
+    let (first, second) = (&tables[0].name, &tables[1].name);
+    let config = redis.config(&[&tables[0], &tables[1]])
+        + &format!("views.{first}.key = 'a:{{k}}'\nviews.{second}.key = 'b:{{k}}'");
+    cli(&redis, &["MSET", "a:7", "mine", "b:7", "mine"]).await;
+    for command in ["check", "run"] {
+        let output = redis.ends(command, &config, 1).await.unwrap();
+        assert_eq!(
+            output.matches("that this sink has not written").count(),
+            2,
+            "{output}"
+        );
+    }
+}

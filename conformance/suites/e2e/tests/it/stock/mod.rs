@@ -12,6 +12,7 @@
 #![allow(clippy::unwrap_used, reason = "only tests use it")]
 
 mod aggregates;
+mod application;
 mod archive;
 mod column_flags;
 mod computed;

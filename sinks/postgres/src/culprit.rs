@@ -1,0 +1,101 @@
+//! Identifies the row and the column that a write fails at, where the server does not name them.
+
+use mz_sink_guest::postgres::{Refusal, Statement, Transaction};
+use mz_sink_guest::{Chunk, Level, Log};
+
+use crate::cell::Cells;
+use crate::changes::Change;
+use crate::refusal;
+use crate::table::{Source, Table};
+use crate::work::{Stop, Work};
+
+/// The most characters of one value in a [`RowKey`].
+const MAX_VALUE_CHARS: usize = 200;
+
+/// The key of a row, for `status --failure`. It has row values, so `Debug` omits it.
+#[derive(Clone)]
+pub(crate) struct RowKey(String);
+
+impl RowKey {
+    /// `values` is the text of a record with the values of the key columns.
+    pub fn new(table: &Table, values: &str) -> Self {
+        Self::with_columns(table, &table.key, values)
+    }
+
+    /// The key of a row of a chunk, or all its values if the view has no key.
+    pub fn of_row(table: &Table, chunk: &Chunk, row: usize) -> Self {
+        let is_in_view = |at: &usize| matches!(table.columns[*at].source, Source::View(_));
+        let columns = if table.is_counted {
+            Vec::from_iter((0..table.columns.len()).filter(is_in_view))
+        } else {
+            table.key.clone()
+        };
+        let (mut cells, change) = (
+            Cells::new(table),
+            Change {
+                row,
+                count: 1,
+                id: 0,
+            },
+        );
+        let values = Vec::from_iter(columns.iter().map(|at| {
+            let text = String::from_utf8_lossy(cells.text(*at, chunk, &change).unwrap_or(b"NULL"));
+            String::from_iter(text.chars().take(MAX_VALUE_CHARS))
+        }));
+        Self::with_columns(table, &columns, &format!("({})", values.join(", ")))
+    }
+
+    fn with_columns(table: &Table, columns: &[usize], values: &str) -> Self {
+        let names = table.names(columns.iter().copied());
+        Self(format!(
+            "the row of the table {} has the key ({names}) = {values}",
+            table.sql
+        ))
+    }
+
+    /// Passes the key to the host, which stores it with the failure and does not log it.
+    pub fn report(&self, host: &impl Log) {
+        host.log(Level::Trace, &self.0, &[("mz:traceback", "row")]);
+    }
+}
+
+impl std::fmt::Debug for RowKey {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("RowKey")
+    }
+}
+
+/// Finds the column whose type refuses its value in `row`, if that is the cause of `refusal`. Tries the column
+/// `suspect` first, because the refused rows of a batch tend to fail alike.
+pub(crate) fn column<T: Transaction>(
+    work: &mut Work<T>,
+    table: &Table,
+    (chunk, row): (&Chunk, &Change),
+    refusal: &Refusal,
+    suspect: Option<usize>,
+) -> Result<Option<usize>, Stop> {
+    // The constraints of a domain have no table.
+    let may_be_domain = refusal.code.starts_with("23") && refusal.table.is_none();
+    let may_refuse = |at: &usize| {
+        let column = &table.columns[*at];
+        let is_safe =
+            column.form.always_parses() && column.conversion.is_none() && !column.is_domain;
+        refusal::is_about_value(refusal) && !is_safe || may_be_domain && column.is_domain
+    };
+    let others = (0..table.columns.len()).filter(|at| Some(*at) != suspect);
+    let mut cells = Cells::new(table);
+    for at in suspect.into_iter().chain(others).filter(may_refuse) {
+        let value = cells.text(at, chunk, row).map(String::from_utf8_lossy);
+        // A cast to the declared type would cut a string that is too long.
+        let column = &table.columns[at];
+        let query = Statement::new(format!(
+            "SELECT FROM json_to_record(json_build_object('v', $1::text::{}::text)) AS probe (v {})",
+            column.sql_type, column.declared_type
+        ));
+        let probed = work.probe(query.param(value.as_deref()), refusal::is_invalid_name)?;
+        if probed.is_err_and(|again| again.code == refusal.code) {
+            return Ok(Some(at));
+        }
+    }
+    Ok(None)
+}

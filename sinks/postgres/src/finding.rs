@@ -1,0 +1,95 @@
+//! A problem of the target, and the statement that fixes it.
+
+use mz_sink_guest::{Error, Level, Log, Result};
+
+/// A problem of the target.
+#[derive(Debug)]
+pub(crate) struct Finding {
+    pub severity: Severity,
+    code: String,
+    message: String,
+    /// SQL that fixes the problem. It changes no rows, and keeps the rules that the application relies on.
+    pub fix: Option<String>,
+    /// A query that returns true if rows of the table would make the fix fail.
+    pub obstacle: Option<String>,
+}
+
+/// The effect of a finding on the sink.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Severity {
+    Warning,
+    /// Columns of the view are missing. This is an error only once rows are written, because the host may
+    /// be about to omit these columns.
+    MissingColumns,
+    Error,
+}
+
+impl Finding {
+    pub fn error(code: &str, message: String) -> Self {
+        Self {
+            severity: Severity::Error,
+            code: code.into(),
+            message,
+            fix: None,
+            obstacle: None,
+        }
+    }
+
+    /// The finding for a table that the sink refuses.
+    pub fn misfit(message: String) -> Self {
+        Self::error("table-does-not-fit", message)
+    }
+
+    pub fn warning(message: String) -> Self {
+        Self::error("", message).with_severity(Severity::Warning)
+    }
+
+    /// Converts the result of a check. Fails if the check could not be completed.
+    pub fn of<T>(checked: Result<T>) -> Result<Option<Self>> {
+        match checked {
+            Err(Error::Permanent(failure)) => Ok(Some(Self::error(&failure.code, failure.message))),
+            other => other.map(|_| None),
+        }
+    }
+
+    pub fn with_severity(self, severity: Severity) -> Self {
+        Self { severity, ..self }
+    }
+
+    /// Sets the fix, and appends it to the message.
+    pub fn fixed_by(mut self, sql: String) -> Self {
+        self.message += &format!("; run {sql}");
+        self.fix = Some(sql);
+        self
+    }
+
+    /// Appends a sentence to the message.
+    pub fn with_note(mut self, note: &str) -> Self {
+        self.message += &format!(". {note}");
+        self
+    }
+
+    /// Passes the finding to the host; see "Diagnostics" in `wit/README.md`.
+    pub fn report(&self, host: &impl Log) {
+        let level = match self.severity {
+            Severity::Warning => Level::Warn,
+            Severity::MissingColumns | Severity::Error => Level::Error,
+        };
+        let fix = self.fix.as_deref().unwrap_or_default();
+        host.log(level, &self.message, &[("mz:finding", fix)]);
+    }
+}
+
+impl From<Finding> for Error {
+    fn from(finding: Finding) -> Self {
+        Error::permanent(finding.code, finding.message)
+    }
+}
+
+/// Fails with the first finding, if there is one.
+pub(crate) fn first(findings: impl IntoIterator<Item = Finding>) -> Result {
+    findings
+        .into_iter()
+        .next()
+        .map_or(Ok(()), |finding| Err(finding.into()))
+}
