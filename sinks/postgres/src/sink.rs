@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use mz_sink_guest::postgres::{Outcome, Postgres, PostgresError, Statement, Value};
+use mz_sink_guest::postgres::{Outcome, Postgres, PostgresError, Refusal, Statement, Value};
 use mz_sink_guest::{
     Batch, Context, Description, Error, Guarantee, Info, Level, Log, Result, Sink, StoredView, View,
 };
@@ -10,7 +10,7 @@ use mz_sink_guest::{
 use crate::catalog::{Fingerprint, Relation};
 use crate::checkpoint::{self, Checkpoint};
 use crate::claim::Claim;
-use crate::config::Settings;
+use crate::config::{OnViolation, Settings};
 use crate::conversion::Conversion;
 use crate::names::{self, qualified};
 use crate::null_key::NullKey;
@@ -21,6 +21,9 @@ use crate::{bulk, careful, fast, ownership, prepare, refusal, schema_change};
 
 /// How often one write starts again because others have altered a table.
 const MAX_RELOADS: usize = 3;
+
+/// The SQLSTATE for a value that a binary COPY cannot read.
+const INVALID_BINARY: &str = "22P03";
 
 /// The PostgreSQL sink. `H` provides the connections and a log.
 pub struct TableSink<H> {
@@ -246,9 +249,7 @@ impl<H: Postgres + Log> TableSink<H> {
                 batch.rewind();
                 return self.write_once(batch, expected, next, claims, removals);
             }
-            Err(Stop::Refused(refusal))
-                if refusal::is_about_rows(&refusal) || refusal.code == schema_change::IN_USE =>
-            {
+            Err(Stop::Refused(refusal)) if self.can_be_careful(&refusal, &info) => {
                 let reason = refusal::reason(&refusal);
                 let text = "the database refused a row; retrying the batch to isolate it";
                 self.host.log(Level::Warn, text, &[("by", &reason)]);
@@ -318,6 +319,15 @@ impl<H: Postgres + Log> TableSink<H> {
             work.push(Statement::new("SET LOCAL timezone = 'UTC'"))?;
         }
         Ok(work)
+    }
+
+    /// Whether a second attempt may succeed, or can at least identify the refused row.
+    fn can_be_careful(&self, refusal: &Refusal, info: &Info) -> bool {
+        // The sink's encoder has refused a malformed value, which an array could turn into another one.
+        let is_malformed = refusal.code == INVALID_BINARY
+            && info.snapshot_of.len() == self.tables.len()
+            && self.config.on_violation == OnViolation::Stop;
+        refusal::is_about_rows(refusal) && !is_malformed || refusal.code == schema_change::IN_USE
     }
 }
 
