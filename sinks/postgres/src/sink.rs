@@ -22,13 +22,16 @@ use crate::{bulk, careful, fast, ownership, prepare, refusal, schema_change};
 /// How often one write starts again because others have altered a table.
 const MAX_RELOADS: usize = 3;
 
+/// The SQLSTATE for a value that a binary COPY cannot read.
+const INVALID_BINARY: &str = "22P03";
+
 /// The PostgreSQL sink. `H` provides the connections and a log.
 pub struct TableSink<H> {
     pub(crate) host: H,
     pub(crate) config: Settings,
     pub(crate) views: Vec<View>,
     pub(crate) tables: Vec<Table>,
-    /// What the catalog had for each table when it was checked.
+    /// The catalog entry of each table, as of its last check.
     pub(crate) relations: Vec<Relation>,
     /// The views whose tables have lost their data and need a snapshot.
     pub(crate) recreated: BTreeSet<usize>,
@@ -42,7 +45,7 @@ pub struct TableSink<H> {
     pub(crate) postponed: Option<Error>,
     /// Whether a write has claimed, altered or removed a table, so that `relations` is outdated.
     pub(crate) has_altered: bool,
-    /// What the current write does about NULL in keys, by view.
+    /// The decisions of the current write about NULL in keys, by view.
     pub(crate) null_keys: BTreeMap<usize, NullKey>,
     /// Whether the server has refused a [bulk] write, so that this instance attempts no more.
     avoids_bulk: bool,
@@ -86,7 +89,12 @@ impl<H: Postgres + Log> Sink for TableSink<H> {
             null_keys: BTreeMap::new(),
             avoids_bulk: false,
         };
-        let stored = sink.prepare(tables)?;
+        // An inspection that fails only leaves findings out, so its error is ignored.
+        let stored = sink.prepare(tables).inspect_err(|error| {
+            if let Error::Permanent(_) = error {
+                let _ = sink.inspect();
+            }
+        })?;
         let is_gone = |at: &usize| {
             let view = &sink.views[*at];
             !sink.relations[*at].exists()
@@ -102,6 +110,11 @@ impl<H: Postgres + Log> Sink for TableSink<H> {
         };
         let displaced = sink.displaced(&sink.relations, stored.as_deref());
         sink.obstacle = displaced.or(gone).or(conflict);
+        if sink.obstacle.is_some() || sink.missing.is_some() {
+            let _ = sink.inspect();
+        } else {
+            let _ = sink.report_warnings();
+        }
         if stored.is_none() {
             return Ok((sink, None));
         }
@@ -125,9 +138,9 @@ impl<H: Postgres + Log> Sink for TableSink<H> {
         self.obstacle = None;
         let has_data = ownership::has_data(&info);
         self.null_keys.clear();
-        // Each table may need a further attempt for its key, and two for soft deletes.
+        // Each table may need a further attempt for its key, and three for soft deletes.
         let (mut reloads, mut own_changes) = (0, 0);
-        while reloads < MAX_RELOADS && own_changes <= 3 * self.tables.len() + MAX_RELOADS {
+        while reloads < MAX_RELOADS && own_changes <= 4 * self.tables.len() + MAX_RELOADS {
             if self.is_migrating() || self.has_altered || self.missing.is_some() {
                 let stored = self.prepare(new_tables(&self.config, &self.views)?)?;
                 if stored.as_deref() != expected {
@@ -135,6 +148,12 @@ impl<H: Postgres + Log> Sink for TableSink<H> {
                 }
             }
             let claims = self.check_ownership(&info, expected, next)?;
+            // A run without new data restores the mark too.
+            if let Some((view, restore)) = self.lost_mark() {
+                self.alter_before_write(view, vec![restore], expected)?;
+                own_changes += 1;
+                continue;
+            }
             if has_data && let Some((view, statements)) = self.next_soft_delete_change()? {
                 // The change hides that a column was dropped, so the marker must be stored first.
                 self.require_snapshots(&info, expected)?;
@@ -162,14 +181,17 @@ impl<H: Postgres + Log> Sink for TableSink<H> {
                 Err(Stop::Error(error)) => return Err(error),
                 Err(Stop::Conflict) => return Err(Error::Conflict(self.checkpoint()?)),
                 Err(Stop::Refused(refused)) => {
-                    // A fenced worker's rows may be refused before its checkpoint is compared.
-                    let found = self.checkpoint()?;
-                    if found.as_deref() != expected {
-                        return Err(Error::Conflict(found));
-                    }
-                    if !self.has_drifted()? {
-                        let error = refusal::of_write(refused, self.config.on_violation);
+                    if self.is_final(expected)? {
+                        let error = refusal::of_write(refused, self.config.on_violation, None);
                         return Err(self.with_grant(error));
+                    }
+                }
+                Err(Stop::Row(error, key)) => {
+                    if self.is_final(expected)? {
+                        if let Some(key) = key {
+                            key.report(&self.host);
+                        }
+                        return Err(error);
                     }
                 }
                 Err(Stop::NullKey(view)) => {
@@ -194,6 +216,16 @@ impl<H: Postgres + Log> Sink for TableSink<H> {
 }
 
 impl<H: Postgres + Log> TableSink<H> {
+    /// Whether a refused write would be refused again, because the tables are as the sink has checked them.
+    fn is_final(&mut self, expected: Option<&str>) -> Result<bool> {
+        // A fenced worker's rows may be refused before its checkpoint is compared.
+        let found = self.checkpoint()?;
+        if found.as_deref() != expected {
+            return Err(Error::Conflict(found));
+        }
+        Ok(!self.has_drifted()?)
+    }
+
     /// Writes a batch into the tables as they were last checked.
     fn write_once<B: Batch>(
         &mut self,
@@ -289,13 +321,13 @@ impl<H: Postgres + Log> TableSink<H> {
         Ok(work)
     }
 
+    /// Whether a second attempt may succeed, or can at least identify the refused row.
     fn can_be_careful(&self, refusal: &Refusal, info: &Info) -> bool {
-        let may_delete = info.snapshot_of.len() < self.tables.len();
-        refusal::is_collision(refusal)
-            // The refused value may be the key of a delete whose row was never stored.
-            || refusal::is_about_value(refusal) && may_delete
-            || refusal.code == schema_change::IN_USE
-            || refusal::is_about_rows(refusal) && self.config.on_violation == OnViolation::Reject
+        // The sink's encoder has refused a malformed value, which an array could turn into another one.
+        let is_malformed = refusal.code == INVALID_BINARY
+            && info.snapshot_of.len() == self.tables.len()
+            && self.config.on_violation == OnViolation::Stop;
+        refusal::is_about_rows(refusal) && !is_malformed || refusal.code == schema_change::IN_USE
     }
 }
 
