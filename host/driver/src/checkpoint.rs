@@ -18,7 +18,7 @@ use mz_sink_protocol::other_rows::Occupancy;
 use mz_sink_protocol::types::{Frontier, View};
 
 use crate::checkpoint_store::CheckpointStore;
-use crate::claim::{Claim, LeaseTerms, Observer, boxed};
+use crate::claim::{Claim, LeaseTerms, Observer, boxed, epoch_of};
 use crate::piece_size::Meter;
 use crate::sink::{Fence, Page, ReadBack, Retire, Sink};
 use crate::state::SinkState;
@@ -126,7 +126,10 @@ impl<S: Sink, C: CheckpointStore> Checkpointed<S, C> {
         next: String,
     ) -> Result<(), SinkError> {
         let (epoch, is_first) = (rows.info().epoch, expected.is_none());
-        let observer = self.observer.as_mut().filter(|_| rows.info().rows > 0);
+        let observer = self
+            .observer
+            .as_mut()
+            .filter(|_| rows.info().rows > 0 && !is_first);
         let write = boxed(|| self.sink.write(rows, expected, next));
         let (written, is_dropped) = self.claim.watch(write, epoch, observer).await;
         self.is_interrupted |= is_dropped;
@@ -193,7 +196,10 @@ impl<S: Sink, C: CheckpointStore> Sink for Checkpointed<S, C> {
             has_own_checkpoint = matches!(written, Err(SinkError::Conflict(_)));
             written
         };
-        let written = claim.guard(write, store, expected, lease).await;
+        let written = match lease {
+            Some(lease) => claim.guard(write, store, expected, lease).await,
+            None => write.await,
+        };
         claim.record(&written);
         // The conflict shows that the sink stores its own checkpoint after all, written by an earlier
         // attempt or by another worker.
@@ -234,7 +240,7 @@ impl<S: Sink, C: CheckpointStore> Sink for Checkpointed<S, C> {
     async fn keep_claim(&mut self, held: &str) {
         match self.keeper.store() {
             Some(store) => self.claim.keep(store, held).await,
-            None => match self.claim.keep_in_state().await {},
+            None => match self.claim.keep_in_state(|| epoch_of(held)).await {},
         }
     }
 

@@ -22,11 +22,12 @@ use std::time::Duration;
 use mz_sink_protocol::batch::{BatchInfo, SinkError};
 use tokio::time::Instant;
 
-use crate::piece_size::Meter;
+use crate::piece_size::{Meter, Traffic};
 use crate::sink::Sink;
 use crate::state::{HolderLock, SinkState};
 pub use lease::LeaseTerms;
 use stored::StoredText;
+pub(crate) use stored::epoch_of;
 pub(crate) use take::{encode, take};
 pub(crate) use watch::Observer;
 
@@ -55,8 +56,10 @@ pub(crate) struct Claim {
     busy_since: Option<Instant>,
     /// Whether the state directory has a renewal of this writer.
     has_recorded_renewal: bool,
-    /// The sink's [activity](Self::activity) when a write last failed without a `Retry-After`.
-    failed_at: Option<(u64, Duration)>,
+    /// The sink's counters at the last sign of life.
+    traffic_then: Traffic,
+    /// Whether a write has failed since then, without a `Retry-After`.
+    has_failed: bool,
     /// The epoch that this writer is known to have stored.
     epoch: Option<u64>,
     /// Requests from a previous writer or a failed attempt may be in flight until this instant.
@@ -70,6 +73,10 @@ pub(crate) struct Claim {
     text: StoredText,
     /// How long the store took for the last check.
     latency: Duration,
+    /// By how much the next renewal extends the lease, because the store is slow.
+    extension: Duration,
+    /// The extension in the checkpoint that this writer replaces.
+    inherited: Duration,
 }
 
 impl Claim {
@@ -85,13 +92,16 @@ impl Claim {
             renewed_at: Instant::now(),
             busy_since: None,
             has_recorded_renewal: false,
-            failed_at: None,
+            traffic_then: Traffic::default(),
+            has_failed: false,
             epoch: None,
             not_before: Instant::now(),
             applied: None,
             committed: None,
             text: StoredText::default(),
             latency: Duration::ZERO,
+            extension: Duration::ZERO,
+            inherited: Duration::ZERO,
         }
     }
 
@@ -106,14 +116,14 @@ impl Claim {
 
     /// Records the outcome of a call that writes.
     pub(crate) fn record(&mut self, outcome: &Result<(), SinkError>) {
-        let is_failure = outcome.as_ref().is_err_and(|error| !asks_to_wait(error));
-        self.failed_at = is_failure.then(|| self.activity());
+        self.has_failed = outcome.as_ref().is_err_and(|error| !asks_to_wait(error));
+        if !self.has_failed {
+            self.traffic_then = self.traffic();
+        }
     }
 
-    /// Returns the sink's accepted requests, and the time that it has waited for a quota.
-    fn activity(&self) -> (u64, Duration) {
-        let traffic = self.meter.as_ref().map(|meter| meter()).unwrap_or_default();
-        (traffic.accepted, traffic.throttled)
+    fn traffic(&self) -> Traffic {
+        self.meter.as_ref().map(|meter| meter()).unwrap_or_default()
     }
 
     /// Returns when the unfinished write needs a renewal. A short write needs none, however long ago
@@ -123,14 +133,27 @@ impl Claim {
         (self.renewed_at + self.renewal_interval).max(busy_since + MIN_RENEWAL_INTERVAL)
     }
 
-    /// Whether the claim should be renewed now. The sandbox ends a call that makes no progress, so a
-    /// running call counts as progress, unless it is a retry that has achieved nothing yet.
+    /// Whether the claim should be renewed now. A failing holder leaves the sink to a standby, which may
+    /// do better. A call without failures counts as progress, because the sandbox ends one that stalls.
     fn is_renewal_due(&mut self) -> bool {
-        self.renewal_time() <= Instant::now() && self.failed_at != Some(self.activity())
+        if Instant::now() < self.renewal_time() {
+            return false;
+        }
+        let (now, then) = (self.traffic(), self.traffic_then);
+        let errors = now.errors.saturating_sub(then.errors);
+        (errors == 0 && !self.has_failed)
+            || now.accepted.saturating_sub(then.accepted) > errors
+            || now.throttled > then.throttled
+    }
+
+    fn record_renewal(&mut self) {
+        (self.renewed_at, self.has_failed) = (Instant::now(), false);
+        self.traffic_then = self.traffic();
     }
 
     fn record_commit(&mut self) {
-        (self.renewed_at, self.busy_since, self.failed_at) = (Instant::now(), None, None);
+        self.record_renewal();
+        (self.busy_since, self.extension) = (None, Duration::ZERO);
     }
 }
 

@@ -27,6 +27,8 @@ pub struct Traffic {
     pub requests: u64,
     /// The number of requests that have succeeded.
     pub accepted: u64,
+    /// The number of requests that got a server error or no response.
+    pub errors: u64,
     /// The total length of the pauses that a quota has caused.
     pub throttled: Duration,
     /// The number of requests that a quota has refused.

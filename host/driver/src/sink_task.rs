@@ -233,9 +233,6 @@ pub(crate) fn spawn<S: Sink>(
             let event = match command {
                 Command::OpenSink { views } => {
                     writer.origin = origin.unwrap_or_default();
-                    if poll.is_some() && writer.is_claim_renewed() {
-                        report(Event::ClaimRenewed);
-                    }
                     let polled = match poll.filter(|_| has_instance) {
                         Some(poll) => (writer.checkpoint().await.ok())
                             .filter(|stored| poll.is_settled_by(stored.as_deref(), &sink_id)),
@@ -245,6 +242,9 @@ pub(crate) fn spawn<S: Sink>(
                         Some(stored) => Ok(stored),
                         None => open(&mut writer, &views, &progress, report).await,
                     };
+                    if matches!(&opened, Ok(Some(stored)) if writer.is_claim_renewed(stored)) {
+                        report(Event::ClaimRenewed);
+                    }
                     event(opened, Event::SinkOpened)
                 }
                 Command::ReadCheckpoint => Event::CheckpointRead(writer.checkpoint().await),

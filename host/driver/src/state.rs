@@ -2,7 +2,6 @@
 //! stable API.
 
 use std::pin::Pin;
-use std::time::Duration;
 
 use mz_sink_compare::verification::Verification;
 use mz_sink_protocol::owner::{Claim, Origin, Stamp};
@@ -102,15 +101,17 @@ pub trait SinkState: std::fmt::Debug + Send + Sync {
         None
     }
 
-    /// Tells other processes that the sink's holder is at work for the time `valid_for`, or with `None`
-    /// that its checkpoint shows that again. May block.
-    fn renew_claim(&self, valid_for: Option<Duration>) {
-        let _ = valid_for;
+    /// Tells other processes that the holder with `epoch` is at work. May block.
+    fn renew_claim(&self, epoch: u64) {
+        let _ = epoch;
     }
 
-    /// Returns whether a [renewal](Self::renew_claim) is still valid. May block.
-    fn is_claim_renewed(&self) -> bool {
-        false
+    /// Removes the last [renewal](Self::renew_claim), because a commit has followed it. May block.
+    fn end_renewals(&self) {}
+
+    /// Returns the epoch of the last renewal, and a number that changes with each one. May block.
+    fn last_renewal(&self) -> Option<(u64, u64)> {
+        None
     }
 
     /// Records that this process is the sink's `holder`. May block.

@@ -25,6 +25,7 @@ use mz_sink_protocol::types::{Envelope, Frontier, Guarantee, View};
 use tracing::field::display;
 
 use crate::batch::Prepare;
+use crate::claim::epoch_of;
 use crate::delivery::{Delivery, RowOrigin};
 use crate::disk::blocking;
 use crate::ledger::Ledger;
@@ -90,6 +91,7 @@ pub(crate) struct Writer<'a, S> {
     has_adopted_state: bool,
     /// Whether the target was checked for other rows since the sink was opened.
     has_checked_target: bool,
+    last_renewal: Option<(u64, u64)>,
 }
 
 impl<'a, S: Sink> Writer<'a, S> {
@@ -108,6 +110,7 @@ impl<'a, S: Sink> Writer<'a, S> {
             has_reserved_state: false,
             has_adopted_state: false,
             has_checked_target: false,
+            last_renewal: None,
         }
     }
 
@@ -215,10 +218,13 @@ impl<'a, S: Sink> Writer<'a, S> {
         self.sink.keep_claim(held).await;
     }
 
-    /// Whether the sink's holder has shown that it is at work without changing the checkpoint.
-    pub(crate) fn is_claim_renewed(&self) -> bool {
-        let state = self.state.as_ref();
-        state.is_some_and(|state| blocking(|| state.is_claim_renewed()))
+    /// Whether the writer of the checkpoint `stored` has renewed its claim in the sink's state since this
+    /// method was last called.
+    pub(crate) fn is_claim_renewed(&mut self, stored: &str) -> bool {
+        let state = self.state.as_ref().filter(|_| !self.has_checkpoint_store());
+        let last = state.and_then(|state| blocking(|| state.last_renewal()));
+        let last = last.filter(|(epoch, _)| Some(*epoch) == epoch_of(stored));
+        last.is_some() && std::mem::replace(&mut self.last_renewal, last) != last
     }
 
     pub(crate) async fn maintain(&mut self, committed: Frontier) -> Result<(), SinkError> {

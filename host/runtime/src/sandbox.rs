@@ -28,6 +28,13 @@ const SENT: [RequestOutcome; 4] = [
     RequestOutcome::NoAnswer,
 ];
 
+/// The outcomes of requests to a service that is down.
+const FAILED: [RequestOutcome; 3] = [
+    RequestOutcome::ServerError,
+    RequestOutcome::NoAnswer,
+    RequestOutcome::NotSent,
+];
+
 /// A sandboxed component that implements the driver's sink traits.
 pub struct Sandboxed(pub PluginSink);
 
@@ -65,6 +72,10 @@ impl mz_sink_driver::Sink for Sandboxed {
             Traffic {
                 requests: sent.saturating_sub(usage.traffic.repeated()),
                 accepted: usage.traffic.requests(RequestOutcome::Accepted),
+                errors: FAILED
+                    .map(|failed| usage.traffic.requests(failed))
+                    .iter()
+                    .sum(),
                 throttled: usage.throttled_time(),
                 refusals: usage.traffic.refusals(),
                 mutations: usage.traffic.mutations(),

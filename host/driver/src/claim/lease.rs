@@ -18,7 +18,7 @@ use mz_sink_protocol::batch::{BatchInfo, BatchRows, Failure, SinkError};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
-use super::stored::{closed, holder_of, is_closed};
+use super::stored::{MAX_EXTENSION, closed, extension_of, holder_of, is_closed};
 use super::{Claim, Gate, boxed};
 use crate::checkpoint_store::CheckpointStore;
 use crate::disk::blocking;
@@ -89,14 +89,15 @@ impl Claim {
     }
 
     /// Begins a write of an event sink. Checks the store first, so that a replaced worker sends nothing,
-    /// and a full disk does not cause the same events to be resent on every retry.
+    /// and a full disk does not cause the same events to be resent on every retry. Returns the lease,
+    /// if the write has rows and so needs one.
     pub(crate) async fn prepare(
         &mut self,
         store: &mut impl CheckpointStore,
         info: &BatchInfo,
         expected: Option<&str>,
         next: &str,
-    ) -> Result<Lease, SinkError> {
+    ) -> Result<Option<Lease>, SinkError> {
         if has_effects(info) {
             self.begin(info.epoch, expected).await;
             // The attempts of a throttled write can each be too short to renew the claim.
@@ -108,7 +109,8 @@ impl Claim {
             let (checked_at, stored) = (Instant::now(), self.text.of(expected));
             let prepared = boxed(|| store.prepare(stored.as_deref(), next)).await;
             if !self.is_repeatable(prepared, stored, expected)? {
-                return Ok(self.lease(checked_at));
+                let lease = self.lease(checked_at, expected);
+                return Ok(has_effects(info).then_some(lease));
             }
         }
     }
@@ -163,6 +165,9 @@ impl Claim {
         next: &str,
     ) -> Result<(), SinkError> {
         let is_own = self.committed.take().as_deref() == expected;
+        if self.epoch != Some(epoch) {
+            self.inherited = self.inherited.max(extension_of(expected));
+        }
         loop {
             let stored = self.text.of(expected);
             let replaced = boxed(|| store.replace(stored.as_deref(), next)).await;
@@ -175,9 +180,16 @@ impl Claim {
         if self.epoch != Some(epoch) && (is_own || expected.is_none_or(is_over)) {
             self.epoch = Some(epoch);
         }
+        let inherited = self.inherited;
         self.acquired(epoch);
         self.committed = Some(next.to_owned());
         self.record_commit();
+        if !inherited.is_zero() {
+            // Pass the extension on, for a third writer that comes during the wait.
+            self.extension = inherited;
+            drop(self.check(store, Some(next)).await);
+            self.busy_since = None;
+        }
         self.record_holder(epoch, Some(next));
         Ok(())
     }
@@ -246,8 +258,9 @@ impl Claim {
     }
 
     fn acquired(&mut self, epoch: u64) {
+        let inherited = std::mem::take(&mut self.inherited);
         if self.epoch.replace(epoch) != Some(epoch) {
-            self.not_before = Instant::now() + self.terms.duration;
+            self.not_before = Instant::now() + self.terms.duration + inherited;
         }
     }
 
@@ -312,8 +325,10 @@ impl Claim {
         expected: Option<&str>,
     ) -> Result<Lease, SinkError> {
         let checked_at = Instant::now();
-        let own = expected.zip(self.epoch).filter(|_| self.is_renewal_due());
-        let found = match own.and_then(|(text, epoch)| self.text.renewal(text, epoch)) {
+        let (is_due, extension) = (self.is_renewal_due(), self.extension);
+        let extends = self.stored_extension(expected) < extension;
+        let own = expected.zip(self.epoch).filter(|_| is_due || extends);
+        let found = match own.and_then(|(text, epoch)| self.text.renewal(text, epoch, extension)) {
             Some(renewal) => {
                 let stored = self.text.of(expected);
                 let found = match boxed(|| store.replace(stored.as_deref(), &renewal)).await {
@@ -322,29 +337,38 @@ impl Claim {
                     // A read is enough to continue, and the renewal is repeated later.
                     Err(_) => boxed(|| store.read()).await?,
                 };
-                self.renewed_at = checked_at;
+                self.record_renewal();
                 found
             }
             None => boxed(|| store.read()).await?,
         };
         match self.text.resolve(found) {
-            found if found.as_deref() == expected => Ok(self.lease(checked_at)),
+            found if found.as_deref() == expected => Ok(self.lease(checked_at, expected)),
             found => Err(SinkError::Conflict(found)),
         }
     }
 
-    /// Returns the lease from a successful check.
+    /// Returns the lease from a successful check of the checkpoint `expected`.
     ///
-    /// An event sink's short lease is extended by the latency of two checks in a row, or a slow store
-    /// would pause it for good. A successor loses as much time in its own check. A single slow check
-    /// extends nothing, because the process may have been frozen during it.
-    fn lease(&mut self, checked_at: Instant) -> Lease {
+    /// A slow store would pause an event sink for good, so the next renewal then extends the lease. The
+    /// extension counts once it is in the checkpoint, where a successor finds it.
+    fn lease(&mut self, checked_at: Instant, expected: Option<&str>) -> Lease {
         let earlier = std::mem::replace(&mut self.latency, checked_at.elapsed());
-        let mut expiry = checked_at + self.terms.validity;
-        if !self.is_strict {
-            expiry += earlier.min(self.latency);
+        // A single slow check may only mean that the process was frozen.
+        let latency = earlier.min(self.latency);
+        if !self.is_strict && latency > self.terms.validity / 2 {
+            let needed = Duration::from_secs(2 * latency.as_secs()).min(MAX_EXTENSION);
+            self.extension = self.extension.max(needed);
         }
+        let expiry = checked_at + self.terms.validity + self.stored_extension(expected);
         Lease { checked_at, expiry }
+    }
+
+    fn stored_extension(&self, expected: Option<&str>) -> Duration {
+        if self.extension.is_zero() {
+            return Duration::ZERO;
+        }
+        extension_of(self.text.of(expected).as_deref())
     }
 
     /// Runs `call` and keeps checking the lease meanwhile. If the lease is lost, `call` is dropped,
@@ -363,7 +387,7 @@ impl Claim {
         gate.set(Some(lease.expiry));
         let checks = async {
             let pause = if is_strict { Duration::ZERO } else { MAX_PAUSE };
-            let mut deadline = lease.expiry.max(Instant::now()) + pause;
+            let (mut deadline, mut has_warned) = (lease.expiry + pause, is_strict);
             loop {
                 let check = async {
                     sleep_until(lease.checked_at + self.terms.renewal_interval).await;
@@ -373,12 +397,17 @@ impl Claim {
                 match timeout_at(deadline, check).await {
                     Ok(Ok(checked)) => {
                         lease = checked;
-                        deadline = lease.expiry.max(Instant::now()) + pause;
+                        deadline = lease.expiry + pause;
                         expiry.send_replace(lease.expiry);
                         gate.set(Some(lease.expiry));
                     }
                     Ok(Err(conflict @ SinkError::Conflict(_))) => return conflict,
-                    Ok(Err(error)) => tracing::debug!(?error, "the lease was not renewed"),
+                    Ok(Err(error)) => {
+                        tracing::debug!(?error, "the lease was not renewed");
+                        if !std::mem::replace(&mut has_warned, true) {
+                            tracing::warn!("delivery pauses until checkpoint.store responds again");
+                        }
+                    }
                     Err(_) => return expired(),
                 }
             }

@@ -3,10 +3,17 @@
 //! To other writers, including older versions of the host, a marked checkpoint is just another one.
 //! Every write has a new nonce, so a later checkpoint never inherits a mark.
 
+use std::time::Duration;
+
 use mz_sink_protocol::checkpoint::Checkpoint;
 
 /// Marks the lease as released.
 const CLOSED: &str = "-closed";
+
+/// Precedes the seconds by which a renewal extends the lease.
+const EXTENDED: &str = "-x";
+
+pub(super) const MAX_EXTENSION: Duration = Duration::from_secs(60);
 
 /// Hides a holder's renewals from its session, which still expects the text that it has committed.
 #[derive(Default)]
@@ -52,7 +59,12 @@ impl StoredText {
     }
 
     /// Returns the next renewal of `committed`, unless that checkpoint has another `epoch`.
-    pub(super) fn renewal(&mut self, committed: &str, epoch: u64) -> Option<String> {
+    pub(super) fn renewal(
+        &mut self,
+        committed: &str,
+        epoch: u64,
+        extension: Duration,
+    ) -> Option<String> {
         self.renewed
             .take_if(|renewed| renewed.committed != committed);
         if let Some(pending) = self
@@ -64,7 +76,11 @@ impl StoredText {
         }
         self.renewals += 1;
         let checkpoint = parse(committed).filter(|checkpoint| checkpoint.epoch == epoch)?;
-        let renewal = marked(checkpoint, &format!("-r{}", self.renewals))?;
+        let mut mark = format!("-r{}", self.renewals);
+        if !extension.is_zero() {
+            mark += &format!("{EXTENDED}{}", extension.as_secs());
+        }
+        let renewal = marked(checkpoint, &mark)?;
         let renewed = self.renewed.get_or_insert_with(|| Renewed {
             committed: committed.into(),
             stored: committed.into(),
@@ -87,9 +103,22 @@ pub(super) fn is_closed(text: &str) -> bool {
     })
 }
 
+/// Returns by how much the checkpoint `text` extends its lease.
+pub(super) fn extension_of(text: Option<&str>) -> Duration {
+    let seconds = text.and_then(parse).and_then(|found| {
+        let (_, seconds) = found.nonce.split(' ').next()?.rsplit_once(EXTENDED)?;
+        seconds.parse().ok()
+    });
+    Duration::from_secs(seconds.unwrap_or(0)).min(MAX_EXTENSION)
+}
+
 /// Identifies the writer of the checkpoint `text`, by its epoch and the random start of its nonces.
 pub(super) fn holder_of(text: &str) -> Option<String> {
     parse(text).map(|found| format!("{} {:.16}", found.epoch, found.nonce))
+}
+
+pub(crate) fn epoch_of(text: &str) -> Option<u64> {
+    parse(text).map(|found| found.epoch)
 }
 
 pub(super) fn parse(text: &str) -> Option<Checkpoint> {

@@ -11,7 +11,7 @@ use mz_sink_protocol::batch::SinkError;
 use mz_sink_protocol::types::View;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::stored::parse;
+use super::stored::epoch_of;
 use super::{Claim, boxed};
 use crate::disk::blocking;
 use crate::piece_size::{Meter, Traffic};
@@ -61,9 +61,10 @@ impl<S: Sink> Observer<S> {
         Ok(found)
     }
 
-    /// Returns the checkpoint of a writer that has replaced the one with `epoch`. Reads only while the
+    /// Returns the checkpoint of a writer that has replaced the one with `epoch`, or `None` if it has
+    /// retired the sink. Reads only while the
     /// sink is sending requests, so that a wait for a `Retry-After` stays undisturbed.
-    async fn successor(&mut self, meter: &Meter, epoch: u64) -> String {
+    async fn successor(&mut self, meter: &Meter, epoch: u64) -> Option<String> {
         let is_throttled = |now: &Traffic, then: &Traffic| {
             now.refusals > then.refusals || now.throttled > then.throttled
         };
@@ -72,15 +73,17 @@ impl<S: Sink> Observer<S> {
             sleep(TICK).await;
             let now = meter();
             let before = std::mem::replace(&mut at_tick, now);
-            let is_sending = now.requests > before.requests && !is_throttled(&now, &before);
+            let is_sending = now.requests > before.requests && now.refusals == before.refusals;
             let is_affordable = !is_throttled(&now, &at_read)
                 || now.requests >= at_read.requests + REQUESTS_PER_READ;
             if !is_sending || !is_affordable || read_at.elapsed() < READ_INTERVAL {
                 continue;
             }
             // A failed read changes nothing, because the target still refuses the commit.
-            if let Ok(Some(found)) = self.checkpoint().await
-                && parse(&found).is_some_and(|found| found.epoch > epoch)
+            if let Ok(found) = self.checkpoint().await
+                && found
+                    .as_deref()
+                    .is_none_or(|text| epoch_of(text) > Some(epoch))
             {
                 return found;
             }
@@ -108,14 +111,14 @@ impl Claim {
         let (written, is_dropped) = tokio::select! {
             biased;
             written = write => (written, false),
-            found = successor => (Err(SinkError::Conflict(Some(found))), true),
-            never = self.keep_in_state() => match never {},
+            found = successor => (Err(SinkError::Conflict(found)), true),
+            never = self.keep_in_state(|| Some(epoch)) => match never {},
         };
         if written.is_ok() {
             if std::mem::take(&mut self.has_recorded_renewal)
                 && let Some(state) = &self.state
             {
-                blocking(|| state.renew_claim(None));
+                blocking(|| state.end_renewals());
             }
             self.record_commit();
         }
@@ -123,16 +126,22 @@ impl Claim {
         (written, is_dropped)
     }
 
-    /// Keeps renewing the claim in the sink's state.
-    pub(crate) async fn keep_in_state(&mut self) -> std::convert::Infallible {
+    /// Keeps renewing the claim with `epoch` in the sink's state.
+    pub(crate) async fn keep_in_state(
+        &mut self,
+        epoch: impl Fn() -> Option<u64>,
+    ) -> std::convert::Infallible {
         let Some(state) = self.state.clone() else {
             return std::future::pending().await;
         };
         loop {
             sleep_until(self.renewal_time()).await;
-            if self.is_renewal_due() {
-                (self.renewed_at, self.has_recorded_renewal) = (Instant::now(), true);
-                blocking(|| state.renew_claim(Some(2 * self.renewal_interval)));
+            if self.is_renewal_due()
+                && let Some(epoch) = epoch()
+            {
+                self.record_renewal();
+                self.has_recorded_renewal = true;
+                blocking(|| state.renew_claim(epoch));
             } else {
                 sleep(TICK).await;
             }

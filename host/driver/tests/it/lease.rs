@@ -132,6 +132,9 @@ impl CheckpointStore for Fake {
     }
 
     async fn replace(&mut self, expected: Option<&str>, next: &str) -> Result<(), SinkError> {
+        if self.state().partitioned == Some(self.worker) && self.state().sends_events {
+            std::future::pending::<()>().await;
+        }
         let mut state = self.state();
         if std::mem::take(&mut state.loses_commit) {
             return Err(SinkError::Unknown(Failure {
@@ -368,5 +371,30 @@ async fn a_crash_or_a_lost_response_during_renewals_leaves_a_usable_checkpoint()
         }
         let committed = checkpoint(1 + u64::from(crashes), 1);
         assert_eq!(world.state().checkpoint, Some(committed));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn successors_wait_for_the_longer_lease_of_a_worker_with_a_slow_store() {
+    for (after, successors) in (20..34).flat_map(|after| [(after, 1), (after, 2)]) {
+        let world = Fake::default();
+        world.state().sends_events = true;
+        let mut old = world.start(1).await;
+        world.state().read_delay = Duration::from_secs(3);
+        let takeover = async {
+            sleep(Duration::from_secs(after)).await;
+            world.state().partitioned = Some(1);
+            world.state().read_delay = Duration::ZERO;
+            let mut new = world.start(2).await;
+            if successors == 2 {
+                new = world.start(3).await;
+            }
+            commit(&mut new, 1).await.unwrap();
+        };
+        tokio::join!(commit(&mut old, 1000), takeover)
+            .0
+            .unwrap_err();
+        let last = *world.requests(1).last().unwrap();
+        assert!(last < world.requests(1 + successors)[0], "after {after} s");
     }
 }

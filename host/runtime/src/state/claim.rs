@@ -5,7 +5,6 @@ use std::io;
 use std::path::Path;
 use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use mz_sink_checkpoints::ledger::LedgerKeys;
 use mz_sink_compare::verification::Verification;
@@ -323,12 +322,16 @@ impl SinkState for State {
         self.verification()
     }
 
-    fn renew_claim(&self, valid_for: Option<Duration>) {
-        holder::renew(&self.config, valid_for);
+    fn renew_claim(&self, epoch: u64) {
+        holder::renew(&self.config, epoch);
     }
 
-    fn is_claim_renewed(&self) -> bool {
-        holder::is_renewed(&self.config)
+    fn end_renewals(&self) {
+        holder::end_renewals(&self.config);
+    }
+
+    fn last_renewal(&self) -> Option<(u64, u64)> {
+        holder::last_renewal(&self.config)
     }
 
     fn record_holder(&self, name: &str) -> Option<HolderLock> {

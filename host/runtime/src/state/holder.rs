@@ -2,7 +2,7 @@
 //!
 //! | file | content | purpose |
 //! | --- | --- | --- |
-//! | `NAME.renewal` | a deadline in milliseconds since the Unix epoch | A standby leaves a long write alone. |
+//! | `NAME.renewal` | the holder's epoch and the time | A standby leaves a long write alone. |
 //! | `NAME.holder` | the holder and its machine; locked while the holder lives | A restart need not wait for the lease. |
 //!
 //! Without either file, a sink only loses time, so errors are ignored.
@@ -10,43 +10,37 @@
 use std::fs::File;
 use std::io;
 use std::path::PathBuf;
-use std::time::Duration;
 
 use mz_sink_config::Config;
 
 use super::failure_file::{self, HOLDER_EXTENSION, RENEWAL_EXTENSION};
 use crate::last_failure::now_ms;
 
-/// A deadline that is further ahead than this comes from a wrong clock.
-const MAX_AHEAD_MS: u64 = 120_000;
+/// For this long, a renewal keeps a replaced holder from overwriting it.
+const PRECEDENCE_MS: u64 = 60_000;
 
 fn path(config: &Config, extension: &str) -> PathBuf {
     failure_file::path(config).with_extension(extension)
 }
 
-pub(super) fn renew(config: &Config, valid_for: Option<Duration>) {
-    let result = match valid_for {
-        Some(time) => {
-            let deadline = now_ms().saturating_add(time.as_millis() as u64);
-            failure_file::write(
-                &path(config, RENEWAL_EXTENSION),
-                deadline.to_string().as_bytes(),
-            )
-        }
-        None => std::fs::remove_file(path(config, RENEWAL_EXTENSION)),
-    };
-    if let Err(error) = result {
-        tracing::debug!(%error, "the claim's renewal was not recorded");
+pub(super) fn renew(config: &Config, epoch: u64) {
+    let now = now_ms();
+    let has_successor =
+        |(other, time): (u64, u64)| other > epoch && now.abs_diff(time) < PRECEDENCE_MS;
+    if !last_renewal(config).is_some_and(has_successor) {
+        let (path, text) = (path(config, RENEWAL_EXTENSION), format!("{epoch} {now}"));
+        drop(failure_file::write(&path, text.as_bytes()));
     }
 }
 
-pub(super) fn is_renewed(config: &Config) -> bool {
-    let (text, now) = (
-        std::fs::read_to_string(path(config, RENEWAL_EXTENSION)),
-        now_ms(),
-    );
-    let deadline = text.ok().and_then(|text| text.parse().ok());
-    deadline.is_some_and(|deadline| (now..now + MAX_AHEAD_MS).contains(&deadline))
+pub(super) fn end_renewals(config: &Config) {
+    drop(std::fs::remove_file(path(config, RENEWAL_EXTENSION)));
+}
+
+pub(super) fn last_renewal(config: &Config) -> Option<(u64, u64)> {
+    let text = std::fs::read_to_string(path(config, RENEWAL_EXTENSION)).ok()?;
+    let (epoch, time) = text.split_once(' ')?;
+    epoch.parse().ok().zip(time.parse().ok())
 }
 
 /// Names `holder` with the running kernel, because a network file system may not share its locks.

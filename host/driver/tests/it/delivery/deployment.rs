@@ -24,7 +24,6 @@ use mz_sink_protocol::types::{Envelope, Guarantee, View};
 use mz_sink_replay::read::ReplayOptions;
 use mz_sink_replay::wrong_row;
 use serde_json::{Value, json};
-use tokio::time::Instant;
 
 use super::source::{Change, Connection, History, Rows};
 use super::target::{Model, Service, Stop};
@@ -38,16 +37,17 @@ struct State {
     spec: SinkSpec,
     ledger: MemoryLedger,
     views: Arc<Mutex<Vec<View>>>,
-    renewed_until: Arc<Mutex<Option<Instant>>>,
+    renewal: Arc<Mutex<Option<(u64, u64)>>>,
 }
 
 impl SinkState for State {
-    fn renew_claim(&self, valid_for: Option<Duration>) {
-        *self.renewed_until.lock().unwrap() = valid_for.map(|time| Instant::now() + time);
+    fn renew_claim(&self, epoch: u64) {
+        let last = &mut *self.renewal.lock().unwrap();
+        *last = Some((epoch, last.map_or(0, |(_, count)| count + 1)));
     }
 
-    fn is_claim_renewed(&self) -> bool {
-        *self.renewed_until.lock().unwrap() > Some(Instant::now())
+    fn last_renewal(&self) -> Option<(u64, u64)> {
+        *self.renewal.lock().unwrap()
     }
 
     fn spec(&self) -> &SinkSpec {
@@ -115,7 +115,7 @@ pub struct Deployment {
     ledger: MemoryLedger,
     letters: Arc<LetterFile>,
     views: Arc<Mutex<Vec<View>>>,
-    renewed_until: Arc<Mutex<Option<Instant>>>,
+    renewal: Arc<Mutex<Option<(u64, u64)>>>,
 }
 
 impl Deployment {
@@ -133,7 +133,7 @@ impl Deployment {
             ledger: MemoryLedger::default(),
             letters: Arc::default(),
             views: Arc::default(),
-            renewed_until: Arc::default(),
+            renewal: Arc::default(),
         }
     }
 
@@ -253,7 +253,7 @@ impl Deployment {
             spec: spec.clone(),
             ledger,
             views,
-            renewed_until: self.renewed_until.clone(),
+            renewal: self.renewal.clone(),
         }));
         (sink, config, spec)
     }

@@ -59,9 +59,10 @@ async fn a_standby_leaves_a_long_write_alone() {
 #[tokio::test(start_paused = true)]
 async fn a_standby_leaves_a_retry_after_alone_but_not_a_dead_or_failing_holder() {
     for mode in MODES {
-        for holder in ["waits", "dies", "fails"] {
+        for holder in ["waits", "dies", "fails", "retries"] {
             let sink = backlog(mode, Origin::Batch).await;
             sink.service().is_down = holder == "fails";
+            sink.service().keeps_retrying = holder == "retries";
             let requests = if holder == "fails" { PLENTY } else { 0 };
             let lifetime = if holder == "dies" {
                 MINUTE

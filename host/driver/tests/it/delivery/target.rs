@@ -52,6 +52,8 @@ pub struct Service {
     pub traffic: Traffic,
     /// If set, each row takes this long, and is a request of its own in every mode.
     pub row_time: Option<Duration>,
+    /// Whether the sink retries a failing request within its call, without end.
+    pub keeps_retrying: bool,
     /// How many claims of a command lose to a commit of the worker.
     pub lost_claims: u32,
 }
@@ -165,6 +167,10 @@ impl Sink for Model {
         let is_snapshot = !rows.info().snapshot_of.is_empty();
         let is_resync = !rows.resync_of().is_empty();
         let is_whole = !self.has_store() && rows.info().rows > 0;
+        while rows.info().rows > 0 && self.service().keeps_retrying {
+            self.service().traffic.errors += 1;
+            tokio::time::sleep(Duration::from_secs(2)).await;
+        }
         if is_whole {
             self.service().admit()?;
         }
