@@ -2,7 +2,7 @@
 //!
 //! | added | in the new index |
 //! | --- | --- |
-//! | an alias | moves there in the same request as the alias of readers |
+//! | an alias | moves there in the same request as the alias of readers, or a warning names it |
 //! | a limit or a tuning setting | is copied, unless `settings` names it |
 //! | any other setting, or a field | is missing, and a warning names it |
 
@@ -29,6 +29,14 @@ pub(crate) struct Additions {
     index: String,
     /// The settings that differ from the initial ones. Without a record of those, all that are copied.
     settings: Map<String, Value>,
+}
+
+/// The move of one added alias to the active index.
+pub(crate) struct AliasMove {
+    alias: String,
+    from: String,
+    to: String,
+    actions: Vec<Value>,
 }
 
 fn has_prefix(name: &str, prefixes: &str) -> bool {
@@ -130,31 +138,76 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
         Ok(aliases)
     }
 
-    /// The actions that move the added aliases of the `former` indices to `index`. They share a request
-    /// with the alias of readers, so that they fail with it if they are late.
+    /// The moves of the added aliases from the `former` indices to `index`.
     pub(crate) fn added_alias_moves(
         &self,
         index: &str,
         former: &Aliases,
-    ) -> Result<Vec<Value>, Error> {
+    ) -> Result<Vec<AliasMove>, Error> {
         let state = self.document.states.get(index);
         let is_from_template =
             |alias: &String| state.is_some_and(|state| state.template_aliases.contains_key(alias));
-        let mut actions = Vec::new();
+        let mut moves = Vec::new();
         for holder in former.keys().filter(|holder| *holder != index) {
             let present = self.added_aliases(index)?;
             for (alias, mut add) in self.added_aliases(holder)? {
                 if is_from_template(&alias) {
                     continue;
                 }
-                actions.push(json!({ "remove": { "index": holder, "alias": alias } }));
+                let mut actions = vec![json!({ "remove": { "index": holder, "alias": alias } })];
                 if !present.contains_key(&alias) {
                     (add["index"], add["alias"]) = (json!(index), json!(alias));
                     actions.push(json!({ "add": add }));
                 }
+                let (from, to) = (holder.clone(), index.to_owned());
+                moves.push(AliasMove {
+                    alias,
+                    from,
+                    to,
+                    actions,
+                });
             }
         }
-        Ok(actions)
+        Ok(moves)
+    }
+
+    /// Sends the sink's `own` actions in one request with the `added` moves, so that a late request
+    /// changes nothing.
+    ///
+    /// The sink's user may lack the privilege for an added alias, and its filter may not fit the new
+    /// mapping. Neither must hold back the alias of readers, so each then moves on its own.
+    pub(crate) fn update_with_added(
+        &self,
+        own: &[Value],
+        added: &[AliasMove],
+    ) -> Result<(), Trouble> {
+        let of_added = added.iter().flat_map(|added| &added.actions);
+        let all = Vec::from_iter(own.iter().chain(of_added).cloned());
+        match self.client.update_aliases(&all) {
+            Err(Trouble::Refused(refusal))
+                if !added.is_empty() && matches!(refusal.status, 400 | 403) => {}
+            result => return result,
+        }
+        self.client.update_aliases(own)?;
+        for AliasMove {
+            alias,
+            from,
+            to,
+            actions,
+        } in added
+        {
+            if let Err(trouble) = self.client.update_aliases(actions) {
+                let message = format!(
+                    "the alias `{alias}` cannot follow the snapshot, so it shows the old rows of `{from}` \
+                     until that index is deleted; move it to `{to}` yourself"
+                );
+                let error = trouble.of_idempotent().to_string();
+                self.client
+                    .host()
+                    .log(Level::Warn, &message, &[("error", &error)]);
+            }
+        }
+        Ok(())
     }
 
     /// Warns of the aliases that go with an index that is about to be deleted.

@@ -9,6 +9,7 @@ use mz_sink_guest::convergent::Cleanup;
 use mz_sink_guest::{Clock, Error, Http, Level, Log};
 use serde_json::{Value, json};
 
+use crate::additions::AliasMove;
 use crate::client::Trouble;
 use crate::fields::DELETED_AT;
 use crate::requests::Aliases;
@@ -53,7 +54,7 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
             if self.shown == active {
                 return Ok(());
             }
-            let actions = self.pending(&active)?;
+            let (actions, added) = self.pending(&active)?;
             if actions.is_empty() {
                 self.shown = active;
                 return Ok(());
@@ -68,7 +69,7 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
                 .iter()
                 .filter_map(|action| action.pointer("/remove/index"));
             let left: Vec<_> = left.filter_map(Value::as_str).collect();
-            match self.client.update_aliases(&actions) {
+            match self.update_with_added(&actions, &added) {
                 Ok(()) => {
                     self.retire_left(&left);
                     let indices = active.iter().flatten().map(String::as_str);
@@ -101,9 +102,10 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
         self.control.retire(left, self.client.host().now_ms());
     }
 
-    /// The changes that bring each alias to its active index.
-    fn pending(&self, active: &[Option<String>]) -> Result<Vec<Value>, Error> {
-        let mut actions = Vec::new();
+    /// The changes that bring each alias to its active index: the sink's own, and those that an operator
+    /// has added.
+    fn pending(&self, active: &[Option<String>]) -> Result<(Vec<Value>, Vec<AliasMove>), Error> {
+        let (mut actions, mut added) = (Vec::new(), Vec::new());
         for (view, index) in active.iter().enumerate() {
             let alias = &self.aliases[view];
             let Some(index) = index else {
@@ -117,7 +119,7 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
             // A restored index comes back with all its aliases.
             if !own.contains_key(index) || own.len() > 1 {
                 actions.extend(self.template_moves(index, &own)?);
-                actions.extend(self.added_alias_moves(index, &own)?);
+                added.extend(self.added_alias_moves(index, &own)?);
             }
         }
         for (alias, view) in self.document.former_aliases() {
@@ -137,7 +139,7 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
             }
             actions.extend(Self::moves(&alias, &own, index));
         }
-        Ok(actions)
+        Ok((actions, added))
     }
 
     /// The actions that move the aliases of templates to `index`. They share a request with the alias of

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use mz_sink_guest::Maintain;
+use opensearch_sim::{Fault, FaultRule, Match};
 use serde_json::{Value, json};
 
 use crate::support::{Search, Worker};
@@ -122,5 +123,34 @@ fn a_lookup_by_id_finds_a_tombstone_as_the_manual_says() {
     for (id, is_deleted) in [("a", true), ("b", false)] {
         let found = search.ok("GET", &format!("/docs/_doc/{id}"), Value::Null);
         assert_eq!(found["_source"].get("mz_deleted_at").is_some(), is_deleted);
+    }
+}
+
+#[test]
+fn an_alias_that_the_server_refuses_to_move_holds_back_no_other() {
+    for status in [400, 403] {
+        let search = Search::emulated();
+        let mut worker = Worker::start(&search, json!({}));
+        worker.load(100, &[("old", Some("1"))]);
+        change_active(&search, "_alias/docs-mine", json!({}));
+        change_active(&search, "_alias/shop", json!({}));
+        search.server.add_faults([FaultRule {
+            matches: Match {
+                path: Some("/_aliases".into()),
+                body: Some("\"shop\"".into()),
+                ..Match::default()
+            },
+            times: u64::MAX,
+            ..FaultRule::next(Fault {
+                status: Some(status),
+                ..Fault::default()
+            })
+        }]);
+        worker.load(200, &[("a", Some("1"))]);
+        for (alias, id) in [("docs", "a"), ("docs-mine", "a"), ("shop", "old")] {
+            assert_eq!(ids(&search, alias), [id], "{alias}");
+        }
+        let logged = search.net.logged.borrow().join("\n");
+        assert!(logged.contains("`shop` cannot follow"), "{logged}");
     }
 }
