@@ -22,12 +22,22 @@ impl<H: Http + Clock + Log> Diagnose for Turbopuffer<H> {
             stored.is_some_and(|it| it.needs_snapshot)
         })?;
         let prefix = self.names[0].prefix();
-        // No namespace has this name, and the write does not create one.
+        // The prefix shows that the sink owns this name, and no snapshot gets it.
         let scratch = format!("{prefix}check");
+        let (mut findings, mut warnings) = (Findings::default(), Vec::new());
+        match self.add_refused_options(&scratch, &mut findings) {
+            Ok(()) => {}
+            Err(trouble) if trouble.is_forbidden() => warnings.push(format!(
+                "the options in `schema` were not checked, because the API key may not create and delete \
+                 the empty namespace `{scratch}`"
+            )),
+            Err(trouble) => return Err(trouble.of_idempotent()),
+        }
+        // This write creates no namespace.
         match self.client.declare(&scratch, &self.tables[0]) {
             Ok(_) | Err(Trouble::NoNamespace(_)) => {}
-            // The options are checked below, one attribute at a time.
-            Err(trouble) if is_refusal(&trouble) && !self.tables[0].customized.is_empty() => {}
+            // The findings already name the attributes.
+            Err(trouble) if is_refusal(&trouble) && findings.clone().finish().is_err() => {}
             Err(trouble) if trouble.is_forbidden() => {
                 return Err(Error::permanent(
                     "forbidden",
@@ -35,15 +45,6 @@ impl<H: Http + Clock + Log> Diagnose for Turbopuffer<H> {
                 ));
             }
             Err(trouble) => return Err(trouble.of_idempotent()),
-        }
-        let mut findings = Findings::default();
-        for table in &self.tables {
-            for attribute in &table.customized {
-                findings.add(
-                    self.refusal_of_options(&scratch, table, attribute)?
-                        .map_or(Ok(()), Err),
-                );
-            }
         }
         for transform in &self.config.transforms {
             if transform.endpoint != NATIVE_ENDPOINT {
@@ -54,7 +55,6 @@ impl<H: Http + Clock + Log> Diagnose for Turbopuffer<H> {
             }
         }
         findings.finish()?;
-        let mut warnings = Vec::new();
         for (view, table) in self.tables.iter().enumerate() {
             warnings.extend(self.snapshot_warnings(view));
             warnings.extend(self.schema_warning(&table.view)?);
@@ -86,6 +86,17 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
         narrower.chain(self.added_settings(view)).collect()
     }
 
+    /// Adds a finding for each attribute whose options from `schema` turbopuffer refuses.
+    fn add_refused_options(&self, scratch: &str, findings: &mut Findings) -> Result<(), Trouble> {
+        for table in &self.tables {
+            for attribute in &table.customized {
+                let refusal = self.refusal_of_options(scratch, table, attribute)?;
+                findings.add(refusal.map_or(Ok(()), Err));
+            }
+        }
+        Ok(())
+    }
+
     /// Returns the error if turbopuffer refuses an attribute's options from `schema`. It validates only
     /// a schema that it applies, so this creates the empty namespace `scratch`, and deletes it again.
     fn refusal_of_options(
@@ -93,8 +104,9 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
         scratch: &str,
         table: &Table,
         attribute: &str,
-    ) -> Result<Option<Error>, Error> {
-        let mut schema: Map<String, Value> = serde_json::from_str(&table.schema)?;
+    ) -> Result<Option<Error>, Trouble> {
+        let mut schema: Map<String, Value> =
+            serde_json::from_str(&table.schema).unwrap_or_default();
         let vector = schema[attribute]["embed"]["attribute"].clone();
         schema.retain(|name, _| name == "id" || name == attribute || vector == **name);
         let has_vector = schema.values().any(|entry| entry.get("ann").is_some());
@@ -102,12 +114,9 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
         if let Some(metric) = table.distance_metric.filter(|_| has_vector) {
             request["distance_metric"] = json!(metric);
         }
-        let delete = || {
-            self.client
-                .delete(&[scratch.into()])
-                .map_err(Trouble::of_idempotent)
-        };
-        // An interrupted check may have left the namespace with another schema.
+        let delete = || self.client.delete(&[scratch.into()]);
+        // An interrupted check may have left the namespace with another schema. This also keeps a key
+        // that may not delete from creating it.
         delete()?;
         let created = self.client.try_options(scratch, &request);
         delete()?;
@@ -124,7 +133,7 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
                 failure.message.insert_str(0, &subject);
                 Ok(Some(Error::Permanent(failure)))
             }
-            Err(trouble) => Err(trouble.of_idempotent()),
+            Err(trouble) => Err(trouble),
         }
     }
 

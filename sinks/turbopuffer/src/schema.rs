@@ -84,6 +84,8 @@ pub(crate) struct Table {
     pub(crate) schema: String,
     /// The attributes that have options from the setting `schema`.
     pub(crate) customized: Vec<String>,
+    /// The attributes whose `embed` in `schema` overrides what `transforms` says.
+    overridden_embeds: Vec<String>,
     /// How the distance between two vectors is computed; `None` when documents have no vectors.
     pub(crate) distance_metric: Option<DistanceMetric>,
     /// Vector attributes, each with the value for documents that have no vector.
@@ -134,15 +136,20 @@ pub(crate) fn tables(config: &Config, views: &[View]) -> Result<Vec<Table>, Erro
     let tables = views
         .iter()
         .filter_map(|view| findings.add(table(config, view)));
-    let tables = tables.collect();
+    let tables = Vec::from_iter(tables);
     if findings.clone().finish().is_err() {
-        findings.add(check_column_settings(config, views));
+        findings.add(check_column_settings(config, views, &tables));
     }
     findings.finish().map(|()| tables)
 }
 
-/// Refuses settings for unknown columns. A deployed sink only warns, because columns come and go.
-pub(crate) fn check_column_settings(config: &Config, views: &[View]) -> Result<(), Error> {
+/// Refuses settings for unknown columns, and an `embed` that overrides a transform. A deployed sink only
+/// warns, because columns come and go, and because its stored vectors come from that `embed`.
+pub(crate) fn check_column_settings(
+    config: &Config,
+    views: &[View],
+    tables: &[Table],
+) -> Result<(), Error> {
     let is_column = |name: &&String| config.transforms.iter().all(|t| t.attribute != **name);
     let settings = [
         ("filterable", Vec::from_iter(&config.filterable)),
@@ -156,6 +163,14 @@ pub(crate) fn check_column_settings(config: &Config, views: &[View]) -> Result<(
     for (setting, names) in settings {
         for name in names {
             findings.add(check_names(setting, [name], views));
+        }
+    }
+    for table in tables {
+        for attribute in &table.overridden_embeds {
+            findings.add::<()>(Err(invalid(format!(
+                "`schema` overrides `embed` of the attribute `{attribute}` of `{}`: use `transforms`",
+                table.view
+            ))));
         }
     }
     findings.finish()
@@ -348,12 +363,17 @@ fn table(config: &Config, view: &View) -> Result<Table, Error> {
     let of_transforms = transforms
         .iter()
         .filter_map(|t| config.schema.get_key_value(&t.settings.attribute));
-    let mut customized = Vec::new();
+    let (mut customized, mut overridden_embeds) = (Vec::new(), Vec::new());
     for (name, own) in options
         .into_iter()
         .chain(of_transforms.map(|(name, own)| (name.clone(), own)))
     {
+        let embed = schema[&name]["embed"].as_object().cloned();
         findings.add(add_options(&name, &view.name, &mut schema[&name], own));
+        if (embed.iter().flatten()).any(|(member, value)| schema[&name]["embed"][member] != *value)
+        {
+            overridden_embeds.push(name.clone());
+        }
         customized.push(name);
     }
     findings.finish()?;
@@ -409,6 +429,7 @@ fn table(config: &Config, view: &View) -> Result<Table, Error> {
         exact_key,
         attributes,
         customized,
+        overridden_embeds,
         schema: Value::Object(schema).to_string(),
     })
 }
@@ -421,26 +442,18 @@ fn add_options(
     options: &Map<String, Value>,
 ) -> Result<(), Error> {
     for (name, value) in options {
-        let own = &mut entry[name];
-        let overrides = match (&*own, value) {
-            (Value::Object(members), Value::Object(more)) => {
-                (more.iter()).any(|(name, value)| members.get(name).is_some_and(|own| own != value))
+        match (name.as_str(), &mut entry[name], value) {
+            (_, Value::Object(members), Value::Object(more)) => members.extend(more.clone()),
+            ("type" | "embed", own, _) if own != value => {
+                let setting = match name.as_str() {
+                    "type" => "`types` or `vectors`",
+                    _ => "`transforms`",
+                };
+                return Err(invalid(format!(
+                    "`schema` cannot change `{name}` of the attribute `{attribute}` of `{view}`: use {setting}"
+                )));
             }
-            (own, value) => own != value,
-        };
-        let setting = match name.as_str() {
-            "type" if overrides => Some("`types` or `vectors`"),
-            "embed" if overrides => Some("`transforms`"),
-            _ => None,
-        };
-        if let Some(setting) = setting {
-            return Err(invalid(format!(
-                "`schema` cannot change `{name}` of the attribute `{attribute}` of `{view}`: use {setting}"
-            )));
-        }
-        match (own, value) {
-            (Value::Object(members), Value::Object(more)) => members.extend(more.clone()),
-            (own, _) => *own = value.clone(),
+            (_, own, _) => *own = value.clone(),
         }
     }
     Ok(())

@@ -113,7 +113,7 @@ impl<H: Http + Clock + Log> Sink for Turbopuffer<H> {
         let stored = convergent::open(&mut sink)?;
         sink.warn_of_unapplied_settings();
         sink.lost_source = lost_source(&sink.config.transforms, &views, sink.control.text());
-        let unknown = schema::check_column_settings(&sink.config, &views).err();
+        let unknown = schema::check_column_settings(&sink.config, &views, &sink.tables).err();
         if let Some(error) = sink.unroutable.clone().or(unknown) {
             if StoredView::all(stored.as_deref()).is_empty() {
                 return Err(error);

@@ -1,6 +1,9 @@
 //! The setting `schema`, and the types `bytes` and `{}f16`.
 #![allow(clippy::unwrap_used, reason = "only tests use it")]
 
+use std::cell::RefCell;
+use std::rc::Rc;
+
 use mz_sink_guest::testing::{ChunkBatch, set_value_types};
 use mz_sink_guest::{
     ColumnType, Context, Diagnose, Info, Maintain, PackedBytes, ReadBack, Sink, Values,
@@ -8,7 +11,7 @@ use mz_sink_guest::{
 use serde_json::{Value, json};
 use turbopuffer_sink::Turbopuffer;
 
-use crate::support::world::{SERVICE, World, as_snapshot, rows_at, titled};
+use crate::support::world::{SERVICE, World, as_snapshot, body, has_rows, rows_at, titled};
 use crate::support::*;
 
 /// The response to a query of the active namespace.
@@ -386,4 +389,47 @@ fn what_was_added_to_a_namespace_is_named_with_the_settings_that_keep_it() {
     assert_eq!(metadata["schema"]["title"]["fuzzy"], true);
     assert_eq!(metadata["pinning"]["replicas"], 2);
     assert_eq!(world.open(titled()).0.diagnose().unwrap(), [""; 0]);
+}
+
+#[test]
+fn a_deployed_sink_keeps_an_embed_that_overrides_its_transform() {
+    let mut world = World::embedding("turbopuffer");
+    load(&world, &["a"]);
+    let (mut sink, stored) = world.open(titled());
+    let deployed = json!({"nonce": "", "views": [{"name": "v", "key": ["id"], "columns": []}]});
+    let mut claim = ChunkBatch::new(Info::default(), []);
+    sink.write(&mut claim, stored.as_deref(), &deployed.to_string())
+        .unwrap();
+    drop(sink);
+    world.settings["schema"] = json!({"title": {"embed": {"model": "other"}}});
+    let sent = Rc::new(RefCell::new(Value::Null));
+    let model = sent.clone();
+    world.intercept(move |_, request| {
+        if has_rows(request) {
+            model.replace(body(request)["schema"]["title"]["embed"]["model"].take());
+        }
+        None
+    });
+    load(&world, &["b"]);
+    assert_eq!(sent.take(), "other");
+}
+
+#[test]
+fn check_only_warns_and_leaves_nothing_if_the_key_may_not_delete() {
+    let world = World::new(json!({"schema": {"title": {"glob": true}}}));
+    world.intercept(|_, request| {
+        (request.method == "DELETE").then(|| answer(403, json!({"error": "no"})))
+    });
+    let warnings = world.open(titled()).0.diagnose().unwrap();
+    assert!(warnings[0].contains("were not checked"), "{warnings:?}");
+    assert_eq!(world.namespaces(), [""; 0]);
+}
+
+#[test]
+fn valid_options_do_not_hide_a_refusal_of_the_rest_of_the_schema() {
+    let world = World::new(json!({"schema": {"title": {"glob": true}}}));
+    world.intercept(|_, request| {
+        (body(request)["create_namespace"] == false).then(|| answer(400, json!({"error": "no"})))
+    });
+    world.open(titled()).0.diagnose().unwrap_err();
 }
