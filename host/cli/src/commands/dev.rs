@@ -100,7 +100,7 @@ async fn interact(
         output::print(&session.rows().await?)?;
     }
     if HAS_FAILED.load(Relaxed) && !std::io::stdin().is_terminal() {
-        let problem = "a statement of the script or the sink has failed";
+        let problem = "a statement has failed, or the sink has failed or could not start";
         return Err(Failure::failed("script", problem).advise("see above"));
     }
     Ok(())
@@ -108,7 +108,7 @@ async fn interact(
 
 async fn execute_input(session: &mut DevSession) -> Result<(), Failure> {
     let mut statements = statements();
-    let mut reported = None;
+    let (mut reported, mut has_statements) = (None, false);
     loop {
         let obstacle = session.ensure_running().await?.map(|error| match error {
             SessionError::Catalog(CatalogError::Unknown(name)) => {
@@ -126,6 +126,7 @@ async fn execute_input(session: &mut DevSession) -> Result<(), Failure> {
         () = tokio::time::sleep(RECHECK), if reported.is_some() => continue,
         };
         let Some(statement) = statement else { break };
+        has_statements = true;
         let statement = statement.map_err(|error| {
             Failure::usage(
                 "arguments",
@@ -148,7 +149,8 @@ async fn execute_input(session: &mut DevSession) -> Result<(), Failure> {
         output::print(&response)?;
     }
     session.settle().await;
-    HAS_FAILED.fetch_or(reported.is_some(), Relaxed);
+    // Without a statement, nothing could have created the object that the sink waits for.
+    HAS_FAILED.fetch_or(has_statements && reported.is_some(), Relaxed);
     Ok(())
 }
 

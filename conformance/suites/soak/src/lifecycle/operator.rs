@@ -201,7 +201,10 @@ impl<T: Target> Scenario<T> {
                 reports.last_chunk::<2>()
             );
             let ended = self.attempt(&self.sink, command).await?;
-            if ended.code == Some(0) {
+            // A repair turns a bad row whose dead letter was discarded into a dead letter again. The
+            // comparison after each step accepts that only for bad rows.
+            let has_rejected = ended.output.contains("some rows could not be repaired");
+            if ended.code == Some(0) || has_rejected {
                 pending.pop();
                 continue;
             }

@@ -123,5 +123,5 @@ async fn exceptions_are_shown_only_for_invented_rows() {
 
     let session = dev::start(&kit.component, &kit.file("kit.toml"), "items");
     let ended = dev::end(session).await;
-    says(&ended, 0, &["TypeError: ", "sink.js:"]);
+    says(&ended, 1, &["TypeError: ", "sink.js:"]);
 }
