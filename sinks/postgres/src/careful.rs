@@ -6,6 +6,9 @@
 //! are retried in the same rounds. Any refusal that remains is independent of order, and bisection
 //! finds its row.
 //!
+//! A trigger would take a released value for a change of its row. In such a table, only the rows that
+//! still collide after those rounds release their values.
+//!
 //! A stale or marked row that is kept must be intact. If it may have released a value, the transaction is
 //! rolled back and restarted without touching that row.
 
@@ -58,6 +61,7 @@ pub(crate) fn write<T: Transaction, B: Batch>(
             history: &mut history,
             empty: BTreeSet::new(),
             retries: 0,
+            has_released: false,
             must_restart: false,
         };
         let blocked = attempt.write()?;
@@ -92,6 +96,8 @@ struct Attempt<'a, T, B> {
     empty: BTreeSet<usize>,
     /// The number of rounds over postponed rows.
     retries: usize,
+    /// Whether the postponed rows have released their unique values.
+    has_released: bool,
     must_restart: bool,
 }
 
@@ -121,8 +127,9 @@ impl<T: Transaction, B: Batch> Attempt<'_, T, B> {
                 break;
             }
             self.retries += 1;
-            let has_progress =
-                blocked.rows < before.0 || postponed.len() < before.1 && self.retries < MAX_RETRIES;
+            let has_progress = blocked.rows < before.0
+                || postponed.len() < before.1 && self.retries < MAX_RETRIES
+                || self.release(&postponed)?;
             if !has_progress && self.config.on_violation == OnViolation::Stop {
                 // A blocked delete is the likely cause of the collisions, and needs other advice.
                 blocked.reject(self.batch, OnViolation::Stop)?;
@@ -202,7 +209,7 @@ impl<T: Transaction, B: Batch> Attempt<'_, T, B> {
             } else {
                 self.deletes.remove(&mut self.work, &chunk, &changes.gone)?;
             }
-            if self.makes_room(view) {
+            if self.makes_room(view) && !table.makes_room_on_demand {
                 for statement in table.make_room(&chunk, &changes.puts) {
                     self.work.push(statement)?;
                 }
@@ -214,6 +221,30 @@ impl<T: Transaction, B: Batch> Attempt<'_, T, B> {
             self.send_for(&self.tables[view])?;
         }
         Ok(())
+    }
+
+    /// Releases the unique values of the `postponed` rows, once, in the tables that do so on demand.
+    /// Returns whether that may have resolved a collision.
+    fn release(&mut self, postponed: &BTreeSet<u64>) -> Result<bool, Stop> {
+        let is_needed = self.tables.iter().any(|table| table.makes_room_on_demand);
+        if !is_needed || std::mem::replace(&mut self.has_released, true) {
+            return Ok(false);
+        }
+        let mut has_room = false;
+        self.batch.rewind();
+        while let Some(chunk) = self.batch.next(PIECE)? {
+            let table = &self.tables[chunk.view()];
+            if !table.makes_room_on_demand || !self.makes_room(chunk.view()) {
+                continue;
+            }
+            let mut puts = self.changes(&chunk)?.puts;
+            puts.retain(|put| postponed.contains(&chunk.position(put.row)));
+            for statement in table.make_room(&chunk, &puts) {
+                // If the NULL is refused, `on_violation` applies to the rows that collide.
+                has_room |= self.work.attempt(statement)?.is_none();
+            }
+        }
+        Ok(has_room)
     }
 
     /// Sends the queued statements, which all change `table`, so that a refusal can name it.
@@ -271,7 +302,9 @@ impl<T: Transaction, B: Batch> Attempt<'_, T, B> {
             }
             let may_postpone = may_postpone
                 && !self.empty.contains(&chunk.view())
-                && (!table.children.is_empty() || table.has_dependent_data);
+                && (!table.children.is_empty()
+                    || table.has_dependent_data
+                    || table.makes_room_on_demand);
             if may_postpone && only.is_none() {
                 // Usually other chunks unblock the deletes, and no bisection is needed.
                 if self

@@ -58,6 +58,8 @@ pub(crate) struct Relation {
     pub triggers: Vec<Trigger>,
     /// The names of its rules for `INSERT` and `UPDATE`.
     pub write_rules: Vec<String>,
+    /// The names of its rules that run instead of a `DELETE`.
+    pub delete_rules: Vec<String>,
     /// Whether the server has `MERGE`, and the table has no rule that forbids it.
     pub allows_merge: bool,
     /// The columns by which it is partitioned, at any level. `None` stands for an expression.

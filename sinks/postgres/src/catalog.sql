@@ -106,6 +106,9 @@ SELECT json_build_object(
     GROUP BY tgname ORDER BY tgname),
   'write_rules', ARRAY(
     SELECT rulename FROM pg_catalog.pg_rewrite WHERE ev_class = c.oid AND ev_type IN ('2', '3')),
+  'delete_rules', ARRAY(
+    SELECT rulename FROM pg_catalog.pg_rewrite
+    WHERE ev_class = c.oid AND ev_type = '4' AND is_instead AND ev_enabled <> 'D'),
   'allows_merge', current_setting('server_version_num')::int >= 150000 AND NOT c.relhasrules,
   'partition_columns', ARRAY(
     SELECT DISTINCT a.attname FROM pg_catalog.pg_partitioned_table p
@@ -116,7 +119,10 @@ SELECT json_build_object(
     SELECT json_build_object('oid', h.oid::bigint, 'name', h.oid::regclass::text,
       'file', h.relfilenode::bigint,
       'is_reset', h.reltuples < 0 AND NOT EXISTS (
-        SELECT FROM pg_catalog.pg_attribute a WHERE a.attrelid = h.oid AND a.xmin = h.xmin))
+        SELECT FROM pg_catalog.pg_attribute a WHERE a.attrelid = h.oid AND a.xmin IN (h.xmin, (
+          -- A later GRANT changes the table's entry again, but not that of its index.
+          SELECT i.xmin FROM pg_catalog.pg_index x JOIN pg_catalog.pg_class i ON i.oid = x.indexrelid
+          WHERE x.indrelid = h.oid ORDER BY i.oid LIMIT 1))))
     FROM pg_catalog.pg_class h WHERE h.oid IN (TABLE tree) AND h.relkind = 'r'),
   'indexes', ARRAY(
     SELECT json_build_object(

@@ -147,6 +147,18 @@ impl Checkpoint {
         format!("{} recreated {table}", self.sink_id)
     }
 
+    /// The SQL with which an operator accepts a table as it is. It also rewrites the checkpoint's row,
+    /// because an empty table that is newer than that row would get the marker again.
+    pub fn accept(&self, table: &str) -> String {
+        format!(
+            "WITH touched AS (UPDATE {0} SET frontier = frontier WHERE sink_id = {1}) \
+             DELETE FROM {0} WHERE sink_id = {2}",
+            self.table,
+            literal(&self.sink_id),
+            literal(&self.marker(table))
+        )
+    }
+
     /// Stores a marker, unless this worker is fenced.
     pub fn mark(&self, table: &str, expected: Option<&str>) -> Statement {
         let sql = format!(

@@ -147,11 +147,9 @@ impl<H: Postgres + Log> TableSink<H> {
         }
         changed(&format!(
             "{} was truncated, or it or one of its columns or partitions was dropped and created again, so \
-             earlier data may be missing. To fill it, use `mz-wasm-sink resnapshot`. If it has all its data, run \
-             DELETE FROM {} WHERE sink_id = '{}'",
+             earlier data may be missing. To fill it, use `mz-wasm-sink resnapshot`. If it has all its data, run {}",
             table.sql,
-            self.checkpoint.table,
-            self.checkpoint.marker(&table.name).replace('\'', "''")
+            self.checkpoint.accept(&table.name)
         ))
     }
 

@@ -73,6 +73,9 @@ pub(crate) fn check(table: &mut Table, view: &View, found: &Relation) -> Vec<Fin
     table.keeps_stale_rows = table.has_dependent_data
         && (is_referenced || stored.any(|extra| mark::written_type(extra).is_none()));
     table.room = Room::of(table, found);
+    let may_refuse_null = |extra: &&catalog::Column| extra.is_generated && extra.is_checked;
+    table.makes_room_on_demand = matches!(table.room, Room::SetNull(_))
+        && (table.has_triggers || extras.iter().any(may_refuse_null));
     if table.keeps_stale_rows {
         table.deferred = Deferred::all(found);
     }
@@ -85,6 +88,13 @@ pub(crate) fn warnings(table: &Table, found: &Relation) -> Vec<Finding> {
         format!(
             "the table {} has the rule {rule:?}, with which PostgreSQL refuses an upsert, so the sink can \
              write only snapshots; replace the rule by a trigger",
+            table.sql
+        )
+    }));
+    warnings.extend(found.delete_rules.iter().filter(|_| table.soft_delete.is_none()).map(|rule| {
+        format!(
+            "the table {} has the rule {rule:?}, which replaces a DELETE, so a row that leaves the view \
+             may stay; drop the rule, or set `soft_delete_column` in [sink] to keep such rows",
             table.sql
         )
     }));

@@ -67,7 +67,8 @@ impl<H: Postgres + Log> TableSink<H> {
         self.report(unusable.into_iter().flatten());
 
         let mut own = Vec::new();
-        for ((table, found), view) in tables.iter_mut().zip(&relations).zip(&self.views) {
+        for at in script_order(&relations) {
+            let (table, found, view) = (&mut tables[at], &relations[at], &self.views[at]);
             let coverage = match former.iter().find(|former| former.name == view.name) {
                 None if checkpoints.is_some() && !is_readable => Coverage::Unknown,
                 None if stored.is_none() => Coverage::FirstStart,
@@ -216,4 +217,24 @@ impl<H: Postgres + Log> TableSink<H> {
             finding.report(&self.host);
         }
     }
+}
+
+/// The indexes of the tables in the order of their fixes. `SET LOGGED` fails for a table that still refers to
+/// an unlogged one.
+fn script_order(relations: &[Relation]) -> Vec<usize> {
+    let mut left = Vec::from_iter(0..relations.len());
+    let mut order = Vec::new();
+    while !left.is_empty() {
+        let must_wait = |child: usize| {
+            left.iter().any(|parent| {
+                let mut keys = relations[*parent].references.iter();
+                *parent != child
+                    && relations[*parent].is_unlogged
+                    && keys.any(|key| key.from == relations[child].oid)
+            })
+        };
+        let next = left.iter().position(|at| !must_wait(*at));
+        order.push(left.remove(next.unwrap_or_default()));
+    }
+    order
 }

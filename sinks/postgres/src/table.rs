@@ -61,6 +61,8 @@ pub(crate) struct Table {
     pub on_violation: OnViolation,
     /// How rows release their unique values, so that they can swap them.
     pub room: Room,
+    /// Whether only rows that collide are set to NULL, because a trigger or a generated column sees that value.
+    pub makes_room_on_demand: bool,
     /// Whether deleting a row and inserting it again could lose data: rows that refer to it, or its further
     /// columns.
     pub has_dependent_data: bool,
@@ -179,6 +181,7 @@ impl Table {
             on_existing: config.on_existing,
             on_violation: config.on_violation,
             room: Room::NotNeeded,
+            makes_room_on_demand: false,
             has_dependent_data: false,
             keeps_stale_rows: false,
             children: Vec::new(),

@@ -85,6 +85,18 @@ fn an_operator_can_accept_a_complete_copy_of_the_table() {
 
 #[test]
 #[ignore = "needs PostgreSQL"]
+fn an_operator_can_accept_the_truncated_table_of_an_empty_view() {
+    let mut world = running();
+    world.write(&["0 - 1"]).unwrap();
+    world.run("TRUNCATE t");
+    let (_, text) = permanent(world.write(&[]));
+    world.run(text.split_once("run ").unwrap().1);
+    world.start().unwrap();
+    world.write(&["0 + 2|2|b"]).unwrap();
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
 fn a_fenced_worker_leaves_no_marker() {
     let mut world = running();
     world.run(&format!("DROP TABLE t; {CREATE}"));
@@ -173,6 +185,21 @@ fn a_rewrite_is_not_taken_for_a_truncation() {
                 assert_eq!(world.write(&[]), Ok(()), "{rewrite} after {change}");
             }
         }
+    }
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_migration_of_an_empty_table_is_not_taken_for_a_truncation() {
+    for is_reopened in [false, true] {
+        let mut world = running();
+        world.write(&["0 - 1"]).unwrap();
+        world.run("ALTER TABLE t ALTER n TYPE numeric USING n + 0");
+        world.run("GRANT SELECT ON t TO PUBLIC");
+        if is_reopened {
+            world.start().unwrap();
+        }
+        assert_eq!(world.write(&["0 + 2|2|b"]), Ok(()));
     }
 }
 

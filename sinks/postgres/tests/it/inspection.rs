@@ -42,6 +42,18 @@ fn a_role_without_any_privilege_gets_all_grants_and_fixes_at_once() {
 
 #[test]
 #[ignore = "needs PostgreSQL"]
+fn the_script_makes_a_parent_logged_before_its_child() {
+    let tables = "CREATE UNLOGGED TABLE c (k int PRIMARY KEY, v int REFERENCES c);
+        CREATE UNLOGGED TABLE b (k int PRIMARY KEY, v int REFERENCES c);
+        CREATE UNLOGGED TABLE a (k int PRIMARY KEY, v int REFERENCES b)";
+    let views = ["a", "b", "c"].map(|name| view(name, COLUMNS, &["k"]));
+    let world = World::new(views.into(), defaults(), tables);
+    world.run(&script(&world.check().1));
+    assert!(matches!(world.check(), (Ok(()), findings) if findings.is_empty()));
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
 fn each_printed_statement_makes_the_table_fit_and_keeps_its_rows() {
     let mut world = World::new(t(COLUMNS), json!({ "on_existing": "replace" }), "");
     for (columns, is_in_script) in [

@@ -385,6 +385,76 @@ fn a_trigger_does_not_expose_an_update_to_a_check_of_the_defaults() {
     assert_eq!(world.query(ALL)[1], "NULL|20|mocha");
 }
 
+/// The table `items` with three rows, and with a nullable unique `name` whose changes run `body`.
+fn with_watched_name(body: &str) -> World {
+    let schema = format!(
+        "CREATE TABLE items (id serial PRIMARY KEY, sku int UNIQUE, name text UNIQUE,
+           price int CHECK (price > 0), renamed int DEFAULT 0);
+         CREATE FUNCTION watch() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN {body}; RETURN NEW; END $$;
+         CREATE TRIGGER watch BEFORE UPDATE ON items FOR EACH ROW
+           WHEN (NEW.name IS DISTINCT FROM OLD.name) EXECUTE FUNCTION watch()"
+    );
+    let views = vec![view(
+        "items",
+        "sku integer, name text, price integer",
+        &["sku"],
+    )];
+    let mut world = World::open(views, json!({ "on_violation": "reject" }), &schema);
+    world
+        .snapshot(&["0 + 1|a|1", "0 + 2|b|1", "0 + 3|c|1"])
+        .unwrap();
+    world
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_trigger_sees_null_only_in_rows_that_exchange_their_values() {
+    let mut world = with_watched_name("NEW.renamed := OLD.renamed + 1");
+    let all = "SELECT name, price, renamed FROM items ORDER BY sku";
+    // A refused row.
+    world.write(&["0 + 1|a|0", "0 + 2|b|2"]).unwrap();
+    assert_eq!(world.query(all), ["a|1|0", "b|2|0", "c|1|0"]);
+    // A duplicate.
+    world.write(&["0 + 1|c|2", "0 + 2|b|3"]).unwrap();
+    assert_eq!(world.query(all), ["a|1|0", "b|3|0", "c|1|0"]);
+    // A new row takes a value that a later update gives up.
+    world.write(&["0 + 4|c|1", "0 + 3|d|1"]).unwrap();
+    assert_eq!(world.query(all), ["a|1|0", "b|3|0", "d|1|1", "c|1|0"]);
+    world
+        .write(&["0 + 1|b|1", "0 + 2|a|1", "0 + 3|d|2"])
+        .unwrap();
+    assert_eq!(world.query(all), ["b|1|2", "a|1|2", "d|2|1", "c|1|0"]);
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_trigger_or_generated_column_that_refuses_null_does_not_stop_the_sink() {
+    let generated = with_watched_name("NULL");
+    generated.run("DROP TRIGGER watch ON items; ALTER TABLE items ADD shout text NOT NULL GENERATED ALWAYS AS (upper(name)) STORED");
+    for mut world in [
+        with_watched_name("IF NEW.name IS NULL THEN RAISE 'no name'; END IF"),
+        generated,
+    ] {
+        world
+            .write(&["0 + 1|b|1", "0 + 2|a|1", "0 + 3|d|1"])
+            .unwrap();
+        assert_eq!(world.query(ALL), ["1|1|a", "2|2|b", "3|3|d"]);
+        assert_eq!(world.rejections().len(), 2);
+    }
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_rule_that_replaces_deletes_is_a_warning() {
+    let world = items("int");
+    world.run("CREATE RULE keep AS ON DELETE TO items DO INSTEAD NOTHING");
+    let warnings = world.warnings().unwrap().concat();
+    assert!(
+        warnings.contains(r#"the rule "keep", which replaces a DELETE"#),
+        "{warnings}"
+    );
+}
+
 /// The table `items` with a `BEFORE` row trigger.
 fn with_trigger(events: &str, condition: &str, body: &str) -> World {
     let mut world = items("serial");
