@@ -39,7 +39,7 @@ pub struct ViewReport {
     #[serde(default)]
     pub awaits_refresh: bool,
     /// The target's triggers that can change the values of a row, if some values differ.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(default)]
     pub triggers: Vec<String>,
     /// The columns that the target does not return exactly.
     pub not_compared: Vec<String>,

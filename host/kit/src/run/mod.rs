@@ -26,7 +26,7 @@ use mz_sink_protocol::session::{OnHistoryLoss, Outcome, SessionConfig, ViewConfi
 use mz_sink_protocol::statements::identifier;
 use mz_sink_protocol::types::Guarantee;
 
-use crate::activity::{LONGEST_CALL, PATIENCE};
+use crate::activity::LONGEST_CALL;
 use crate::events::Sent;
 use crate::keep::{HostCheckpoint, HostLetters};
 use crate::materialize::World;
