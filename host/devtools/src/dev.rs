@@ -273,18 +273,25 @@ impl DevSession {
     /// Waits until the statements so far have reached the target, or the worker has ended. Gives up
     /// with a warning after a minute, or sooner if the sink keeps failing.
     pub async fn settle(&self) {
+        self.try_settle().await;
+    }
+
+    /// Like [`Self::settle`], but returns false if it gives up. Internal.
+    #[doc(hidden)]
+    pub async fn try_settle(&self) -> bool {
         let Some(WorkerTask { task, progress, .. }) = &self.running else {
-            return;
+            return true;
         };
         let (started, frontier) = (Instant::now(), self.write_frontier());
         while progress.current_frontier() < frontier && !task.is_finished() {
             let failing = progress.snapshot().seen.failing;
             if started.elapsed() >= SETTLE_TIMEOUT || failing >= Some(FAILURE_TIMEOUT) {
                 tracing::warn!("the sink is behind, so the target may lack the latest changes");
-                return;
+                return false;
             }
             tokio::time::sleep(TICK / 10).await;
         }
+        true
     }
 
     /// Returns a timestamp after every write so far.

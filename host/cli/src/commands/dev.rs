@@ -153,7 +153,7 @@ async fn execute_input(session: &mut DevSession) -> Result<(), Failure> {
         };
         output::print(&response)?;
     }
-    session.settle().await;
+    HAS_FAILED.fetch_or(!session.try_settle().await, Relaxed);
     // Without a statement, nothing could have created the object that the sink waits for.
     HAS_FAILED.fetch_or(has_statements && reported.is_some(), Relaxed);
     Ok(())

@@ -49,6 +49,11 @@ pub(crate) async fn take<S: Sink, E: From<CommandFailure> + From<SessionError>>(
             Some(Ok(())) => return Ok(next),
             Some(Err(failure)) if failure.is_outdated() && losses + 1 < MAX_LOSSES => {
                 losses += 1;
+                if matches!(failure, CommandFailure::Unknown(_)) {
+                    // The sink may have lost its instance.
+                    let opened = writer.reopen().await;
+                    opened.map_err(|error| SessionError::of_sink("open", error))?;
+                }
                 refresh(writer, &mut stored).await?;
             }
             Some(Err(failure)) => return Err(failure.into()),

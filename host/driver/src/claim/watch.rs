@@ -69,6 +69,7 @@ impl<S: Sink> Observer<S> {
             now.refusals > then.refusals || now.throttled > then.throttled
         };
         let (mut read_at, mut at_read, mut at_tick) = (Instant::now(), meter(), meter());
+        let mut has_checkpoint = false;
         loop {
             sleep(TICK).await;
             let now = meter();
@@ -80,12 +81,12 @@ impl<S: Sink> Observer<S> {
                 continue;
             }
             // A failed read changes nothing, because the target still refuses the commit.
-            if let Ok(found) = self.checkpoint().await
-                && found
-                    .as_deref()
-                    .is_none_or(|text| epoch_of(text) > Some(epoch))
-            {
-                return found;
+            match self.checkpoint().await {
+                Ok(Some(found)) if epoch_of(&found) > Some(epoch) => return Some(found),
+                Ok(Some(_)) => has_checkpoint = true,
+                // A sink that never stores a checkpoint must keep working.
+                Ok(None) if has_checkpoint => return None,
+                Ok(None) | Err(_) => {}
             }
             (read_at, at_read) = (Instant::now(), now);
         }

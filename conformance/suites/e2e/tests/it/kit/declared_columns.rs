@@ -59,7 +59,7 @@ async fn samples_reach_the_sink_and_mistakes_in_the_configuration_are_named() {
         (
             edited(CONFIG, "sales.orders", "sales.users"),
             2,
-            "but not for users",
+            r#"but not for "users""#,
         ),
         (
             edited(CONFIG, "key =", "typed_values = false, key ="),
