@@ -1,6 +1,6 @@
 //! Detects that a Python project with an SDK before 0.1.8 has not changed since its last build.
 //!
-//! Those SDKs do not cache an engine that includes the sink's code. Building one takes half a minute,
+//! Python SDKs before 0.1.8 do not cache an engine that includes the sink's code. Building one takes half a minute,
 //! and gives other bytes each time, so an unchanged `deploy` would restart the sink.
 
 use std::fs;

@@ -128,7 +128,7 @@ impl Target for SlowStore {
     }
 }
 
-/// What the kit finds wrong with a sink that gets this many rows.
+/// Returns the problem that the kit finds in a sink that gets this many rows.
 async fn finding(rows: u64, millis_per_row: u64, lists_endlessly: bool) -> Option<String> {
     let text = format!("view v (id bigint not null) key (id)\nbatch\n+ v [{{n}}] for 1..{rows}");
     let scenario = Scenario::parse("slow", &text).expect("a scenario");

@@ -1,4 +1,4 @@
-//! What scripts and alerts read: JSON, routes, metrics, labels, exit codes and progress.
+//! Tests the interface for scripts and alerts: JSON, routes, metrics, labels, exit codes and progress.
 #![allow(clippy::unwrap_used, reason = "only tests use it")]
 
 mod alerts;
