@@ -40,6 +40,8 @@ struct Seen {
     rows: u64,
     version: u64,
     checkpoint: Option<Value>,
+    /// Whether the checkpoint came with PUT, and is returned as it came instead of as JSON.
+    is_plain: bool,
 }
 
 impl BlindStore {
@@ -122,8 +124,12 @@ async fn answer(
     if method == Method::PATCH {
         seen.take(&body);
         *answer.status_mut() = StatusCode::NO_CONTENT;
+    } else if method == Method::PUT {
+        seen.checkpoint = Some(String::from_utf8_lossy(&body).into());
+        seen.is_plain = true;
     } else {
         match &seen.checkpoint {
+            Some(Value::String(text)) if seen.is_plain => *answer.body_mut() = text.clone().into(),
             Some(checkpoint) => *answer.body_mut() = checkpoint.to_string().into(),
             None => *answer.status_mut() = StatusCode::NOT_FOUND,
         }

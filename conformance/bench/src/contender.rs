@@ -8,6 +8,7 @@ use serde_json::json;
 
 use crate::delay::DelayProxy;
 use crate::process::Process;
+use crate::program::Program;
 use crate::target;
 
 /// The object whose rows are moved.
@@ -71,14 +72,14 @@ impl Run {
 
 impl Contender {
     /// The sink in the sandbox.
-    pub fn wasm(binaries: &Path, component: &Path) -> Self {
+    pub fn wasm(program: &Program) -> Self {
         Self {
             name: "wasm",
-            program: binaries.join("mz-wasm-sink"),
+            program: program.path.clone(),
             arguments: ["run", "--progress", "none"]
                 .map(PathBuf::from)
                 .into_iter()
-                .chain([component.into(), "--config".into()])
+                .chain([program.component.clone(), "--config".into()])
                 .collect(),
             ends_by_itself: false,
             is_typed: false,

@@ -7,11 +7,12 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
-use e2e::{Directory, Host, Kv, World};
+use e2e::{Directory, Kv, World};
 use tokio::runtime::Builder;
 
 use crate::program::{Lineup, Program};
-use crate::{median_of, process};
+use crate::spread::Spread;
+use crate::{mib, process};
 
 /// What to measure.
 #[derive(clap::Args)]
@@ -19,7 +20,7 @@ pub struct Arguments {
     /// Other sinks in the process. Each commits once a second.
     #[arg(long, default_value_t = 1000)]
     sinks: usize,
-    /// Changes whose latency is measured.
+    /// Changes whose latency is measured in each round.
     #[arg(long, default_value_t = 1000)]
     samples: usize,
     /// Let Materialize prove no keys, so that each sink has a second subscription to watch its key.
@@ -37,38 +38,52 @@ const PAUSE: Duration = Duration::from_millis(23);
 /// How often the target is checked, which is the resolution of a sample.
 const POLL: Duration = Duration::from_micros(200);
 
+/// After their first commit, sinks still write their records and count their dead letters.
+const SETTLE: Duration = Duration::from_secs(3);
+
 const PATIENCE: Duration = Duration::from_secs(60);
 
 struct Run {
     commits_per_second: f64,
     cores: f64,
-    p50: Duration,
-    p99: Duration,
+    peak_bytes: u64,
+    /// In milliseconds.
+    latencies: Vec<f64>,
 }
 
 /// Measures, and prints the result.
 pub async fn measure(arguments: &Arguments) -> anyhow::Result<()> {
-    let (bench, sink) = (std::env::current_exe()?, "kv-rust");
-    let own = Program::own(bench.parent().context("no folder")?, sink.as_ref());
-    let programs = arguments.lineup.programs(own, sink);
+    let programs = arguments.lineup.servers()?;
     let runs = arguments
         .lineup
         .take_turns(&programs, async |program| run(arguments, program).await);
     let runs = runs.await?;
-    println!("beside {} sinks (aim: a p99 of 15ms)", arguments.sinks);
+    println!(
+        "beside {} sinks (aims: 0.6 ms of CPU time for each commit, and a p99 of 25 ms)",
+        arguments.sinks
+    );
     for (program, runs) in programs.iter().zip(runs) {
-        let all = Vec::from_iter(runs.iter().map(|run| run.p99));
-        let run = median_of(runs, |run| run.p99.as_secs_f64());
+        let all = Vec::from_iter(runs.iter().flat_map(|run| run.latencies.clone()));
         println!(
-            "{}: {:.0} commits/s, at {:.0} % of one core: p50 {:.1?}, p99 {:.1?} of {all:.1?}",
+            "{}: {} commits/s, {:.2} ms of CPU time for each, peak {} MiB\n  \
+             p50 {:.1} ms, p99 {:.1} ms; p99 of all {} samples {:.1} ms",
             program.name,
-            run.commits_per_second,
-            100.0 * run.cores,
-            run.p50,
-            run.p99,
+            Spread::of(&runs, |run| run.commits_per_second),
+            Spread::of(&runs, |run| 1e3 * run.cores / run.commits_per_second),
+            Spread::of(&runs, |run| mib(run.peak_bytes)),
+            Spread::of(&runs, |run| percentile(&run.latencies, 50)),
+            Spread::of(&runs, |run| percentile(&run.latencies, 99)),
+            all.len(),
+            percentile(&all, 99),
         );
     }
     Ok(())
+}
+
+fn percentile(samples: &[f64], percent: usize) -> f64 {
+    let mut sorted = samples.to_vec();
+    sorted.sort_by(f64::total_cmp);
+    sorted[sorted.len() * percent / 100]
 }
 
 async fn run(arguments: &Arguments, program: &Program) -> anyhow::Result<Run> {
@@ -118,17 +133,11 @@ async fn run(arguments: &Arguments, program: &Program) -> anyhow::Result<Run> {
     std::fs::copy(probe.component(), directory.path("sinks/probe/s.wasm"))?;
     let probe = probe.other("probe");
 
-    let root = directory.path("");
-    let serve = ["serve".as_ref(), "--config-dir".as_ref(), root.as_os_str()];
-    let mut host = Host::start_program(
-        &program.path,
-        &serve,
-        root.parent().context("no folder")?,
-        &[],
-    )?;
+    let mut host = program.serve(&directory.path(""))?;
     for kv in directory.sinks.iter().map(|sink| &sink.2).chain([&probe]) {
         kv.committed(0, &mut host).await?;
     }
+    tokio::time::sleep(SETTLE).await;
     let control = probe.world.control().context("no simulator")?;
     let commits = || -> u64 {
         let stores = directory.kv.server.all();
@@ -152,16 +161,14 @@ async fn run(arguments: &Arguments, program: &Program) -> anyhow::Result<Run> {
             }
             Ok(())
         })?;
-        latencies.push(closed.elapsed());
+        latencies.push(closed.elapsed().as_secs_f64() * 1e3);
     }
     let seconds = started.elapsed().as_secs_f64();
-    let cpu_seconds = process::usage(host.id())?.cpu_seconds - before.1.cpu_seconds;
-    latencies.sort();
-    let at = |percent: usize| latencies[latencies.len() * percent / 100];
+    let usage = process::usage(host.id())?;
     Ok(Run {
         commits_per_second: (commits() - before.0) as f64 / seconds,
-        cores: cpu_seconds / seconds,
-        p50: at(50),
-        p99: at(99),
+        cores: (usage.cpu_seconds - before.1.cpu_seconds) / seconds,
+        peak_bytes: usage.peak_bytes,
+        latencies,
     })
 }

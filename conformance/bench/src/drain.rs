@@ -3,9 +3,8 @@
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::path::Path;
 use std::process::Command;
-use std::time::{Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, ensure};
 use mz_sink_connect::{ConnectOptions, Names};
@@ -13,30 +12,77 @@ use mz_sink_protocol::batch::{BatchRows, Failure, PullError, SinkError};
 use mz_sink_protocol::types::View;
 use tokio::sync::mpsc;
 
-use crate::native;
+use crate::blind_store::BlindStore;
+use crate::contender::OBJECT;
 use crate::process::Process;
+use crate::program::{Entrant, Lineup, Program};
+use crate::spread::Spread;
+use crate::{Built, native};
 
-/// Rows per second of one round.
-#[derive(Clone, Copy, Debug)]
-pub struct Drained {
-    /// Through the host, with a sink that pulls all rows and discards them.
-    pub host: f64,
-    /// With `COPY (SUBSCRIBE ...) TO STDOUT`, whose bytes are discarded.
-    pub copy: f64,
+enum Baseline {
+    /// The host's libraries in this process, with a native sink.
+    Libraries,
+    Copy,
 }
 
-/// Reads `rows` rows in both ways.
-pub async fn measure(binaries: &Path, rows: u64) -> anyhow::Result<Drained> {
-    let mut server = Command::new(binaries.join("materialize-sim"));
+/// Reads `rows` rows in each way, and prints a table. The builds run the fixture `probe`, so their time
+/// includes their start and the copy into the sandbox.
+pub async fn measure(built: &Built, lineup: &Lineup, rows: u64) -> anyhow::Result<()> {
+    let mut server = Command::new(built.binaries.join("materialize-sim"));
     let (_server, url) = Process::server(server.args(["--bench", &rows.to_string()]))?;
-    let per_second = |started: Instant| rows as f64 / started.elapsed().as_secs_f64();
+    let probe = built.component.with_file_name("probe.wasm");
+    let programs = lineup.programs(Program::own(&built.binaries, &probe), &probe);
+    let baselines = [
+        (Baseline::Libraries, "this build, without a sandbox"),
+        (Baseline::Copy, "a bare COPY"),
+    ];
+    let entrants = Entrant::all(&programs, baselines);
+    let rates = lineup.take_turns(&entrants, async |entrant| {
+        let started = Instant::now();
+        match entrant {
+            Entrant::Sink(program) => through_program(program, &url).await?,
+            Entrant::Baseline(Baseline::Libraries, _) => through_libraries(&url, rows).await?,
+            Entrant::Baseline(Baseline::Copy, _) => copy_snapshot(&url, rows).await?,
+        }
+        Ok(rows as f64 / started.elapsed().as_secs_f64())
+    });
+    let rates = rates.await?;
+    println!(
+        "\n{:<32} {:>27} {:>18}",
+        "reading alone (aim 0.8)", "rows/s", "ratio"
+    );
+    for (entrant, own) in entrants.iter().zip(&rates) {
+        println!(
+            "{:<32} {:27} {:18.2}",
+            entrant.name(),
+            Spread::of(own, |rate| *rate),
+            Spread::of_ratio(own, &rates[rates.len() - 1], |rate| *rate),
+        );
+    }
+    Ok(())
+}
 
-    let started = Instant::now();
-    copy_snapshot(&url, rows).await?;
-    let copy = per_second(started);
+/// Runs the program until it has committed the snapshot to a store that discards it.
+async fn through_program(program: &Program, url: &str) -> anyhow::Result<()> {
+    let (folder, store) = (tempfile::tempdir()?, BlindStore::start().await?);
+    let config = folder.path().join("bench.toml");
+    let settings = format!(
+        "version = 2\nsink_id = 'bench'\nmaterialize.url = '{url}'\ngrants.http = ['{store}']\n\
+         source = {{ object = '{OBJECT}', key = ['id'] }}\n\
+         sink = {{ behaviour = 'ok', store = '{store}' }}",
+        store = store.url()
+    );
+    std::fs::write(&config, settings)?;
+    let mut process = Process::start(&mut program.run(&config))?;
+    while store.committed().is_none() {
+        process.check_running()?;
+        tokio::time::sleep(Duration::from_millis(2)).await;
+    }
+    Ok(())
+}
 
-    let started = Instant::now();
-    let connect = ConnectOptions::parse(Names::materialize(), &url, None)?;
+async fn through_libraries(url: &str, rows: u64) -> anyhow::Result<()> {
+    let connect = ConnectOptions::parse(Names::materialize(), url, None)?;
     let (_ask, options) = native::options()?;
     let sources = native::sources(&connect, &options);
     let (pulled, mut counts) = mpsc::unbounded_channel();
@@ -55,9 +101,8 @@ pub async fn measure(binaries: &Path, rows: u64) -> anyhow::Result<Drained> {
         let count = counts.recv().await.context("the host has ended")?;
         left = left.saturating_sub(count);
     }
-    let host = per_second(started);
     running.abort();
-    Ok(Drained { host, copy })
+    Ok(())
 }
 
 /// Reads the snapshot with `COPY (SUBSCRIBE ...)`, and discards its bytes.

@@ -42,8 +42,10 @@ mod program;
 mod queues;
 mod quotas;
 mod redis;
+mod restart;
 mod resync;
 mod secrets;
+mod spread;
 mod start;
 mod subscribe;
 mod takeover;
@@ -59,6 +61,7 @@ use clap::{Args, Parser, Subcommand};
 
 use crate::contender::{Contender, Run};
 use crate::process::Process;
+use crate::program::Program;
 
 #[derive(Parser)]
 #[command(about = "Throughput of the whole path, beside native code and a Python loop")]
@@ -109,6 +112,8 @@ enum Command {
     Catalog(catalog::Arguments),
     /// Measure the latency of one sink among many busy ones.
     Crowd(crowd::Arguments),
+    /// Measure a restart of `serve` with many sinks.
+    Restart(restart::Arguments),
     /// Measure what it costs to look for secrets in answers.
     Secrets(secrets::Arguments),
     /// Measure the comparison of a target with its view.
@@ -132,6 +137,12 @@ struct Built {
     /// The component of the sink.
     #[arg(long, hide = true)]
     component: PathBuf,
+}
+
+impl Built {
+    fn program(&self) -> Program {
+        Program::own(&self.binaries, &self.component)
+    }
 }
 
 /// Where things are, and how much to measure.
@@ -182,13 +193,14 @@ async fn main() -> anyhow::Result<()> {
         Command::Verify(arguments) => verify::measure(&arguments).await,
         Command::Catalog(arguments) => catalog::measure(&arguments).await,
         Command::Crowd(arguments) => crowd::measure(&arguments).await,
+        Command::Restart(arguments) => restart::measure(&arguments).await,
         Command::Tenants(arguments) => tenants::measure(&arguments).await,
     }
 }
 
 async fn measure(path: &Path) -> anyhow::Result<()> {
     let mut contenders = vec![
-        Contender::wasm(&path.built.binaries, &path.built.component),
+        Contender::wasm(&path.built.program()),
         Contender::native(&path.built.binaries),
     ];
     contenders.extend(path.python.as_deref().map(Contender::python));

@@ -12,9 +12,11 @@ use anyhow::{Result, ensure};
 use redis_server::Server;
 use serde_json::Value;
 
+use crate::Built;
 use crate::postgres::source::Source;
 use crate::process::Process;
-use crate::{Built, median_of, start};
+use crate::program::{Entrant, Lineup, Program};
+use crate::spread::Spread;
 
 /// Where things are, and how much to measure.
 #[derive(clap::Args)]
@@ -22,12 +24,11 @@ pub struct Arguments {
     /// Rows of the snapshot.
     #[arg(long, default_value_t = 500_000)]
     rows: u64,
-    /// Commits of 1,000 changes after the snapshot.
+    /// Commits of 1,000 changes after the snapshot. With 0, only the snapshot is measured.
     #[arg(long, default_value_t = 200)]
     commits: u64,
-    /// Rounds, in which all take turns; the median counts.
-    #[arg(long, default_value_t = 3)]
-    rounds: usize,
+    #[command(flatten)]
+    lineup: Lineup,
     #[command(flatten)]
     built: Built,
     /// A Python with psycopg and redis-py.
@@ -40,37 +41,26 @@ const CHANGES: u64 = 1000;
 /// Id, start, microseconds, command, and the client's address and name.
 type SlowLogEntry = (u64, u64, u64, Vec<Vec<u8>>, String, String);
 
+/// The seconds that a run took, and the CPU seconds of its client and of the server.
+struct Run {
+    seconds: f64,
+    cpu_seconds: f64,
+    server_cpu_seconds: f64,
+}
+
 /// Measures everything and prints it.
 pub async fn measure(arguments: &Arguments) -> Result<()> {
     let server = Server::start(&["slowlog-log-slower-than 200", "slowlog-max-len 100000"]).await?;
     let folder = tempfile::tempdir()?;
     let bench = Bench {
         arguments,
+        programs: arguments
+            .lineup
+            .programs(arguments.built.program(), "redis"),
         server,
         folder: folder.path(),
     };
-    println!(
-        "{:<44} {:>9} {:>9} {:>9} {:>5}",
-        "", "sink/s", "peer/s", "ratio", "aim"
-    );
-    let print = |name: &str, rows: u64, runs: Vec<(f64, f64)>, aim: f64| {
-        let (sink, peer) = (
-            median_of(runs.clone(), |run| run.0).0,
-            median_of(runs, |run| run.1).1,
-        );
-        println!(
-            "{name:<44} {:>9.0} {:>9.0} {:>9.2} {aim:>5}",
-            rows as f64 / sink,
-            rows as f64 / peer,
-            peer / sink
-        );
-    };
-    print(
-        "snapshot, against redis-cli --pipe",
-        arguments.rows,
-        bench.snapshots().await?,
-        0.6,
-    );
+    bench.snapshots().await?;
     let log: Vec<SlowLogEntry> = bench.server.query(&["SLOWLOG", "GET", "-1"]).await?;
     let mut micros: Vec<_> = log
         .iter()
@@ -78,12 +68,6 @@ pub async fn measure(arguments: &Arguments) -> Result<()> {
         .map(|entry| entry.2)
         .collect();
     micros.sort_unstable();
-    print(
-        "changes, against psycopg and redis-py",
-        arguments.commits * CHANGES,
-        bench.changes().await?,
-        3.0,
-    );
     let millis = |percent: usize| {
         micros
             .get(micros.len().saturating_sub(1) * percent / 100)
@@ -95,23 +79,44 @@ pub async fn measure(arguments: &Arguments) -> Result<()> {
         millis(99),
         millis(100)
     );
+    if arguments.commits > 0 {
+        bench.changes().await?;
+    }
     Ok(())
+}
+
+/// Prints a table. The last entrant is the baseline.
+fn print(title: &str, rows: u64, entrants: &[Entrant<'_, ()>], runs: &[Vec<Run>]) {
+    println!(
+        "{title:<32} {:>24} {:>18} {:>18} {:>18}",
+        "rows/s", "ratio", "own CPU s", "server CPU s"
+    );
+    let rate = |run: &Run| rows as f64 / run.seconds;
+    for (entrant, own) in entrants.iter().zip(runs) {
+        println!(
+            "{:<32} {:24} {:18.2} {:18.2} {:18.2}",
+            entrant.name(),
+            Spread::of(own, rate),
+            Spread::of_ratio(own, &runs[runs.len() - 1], rate),
+            Spread::of(own, |run| run.cpu_seconds),
+            Spread::of(own, |run| run.server_cpu_seconds),
+        );
+    }
 }
 
 struct Bench<'a> {
     arguments: &'a Arguments,
+    programs: Vec<Program>,
     server: Server,
     folder: &'a Path,
 }
 
 impl Bench<'_> {
-    /// The seconds of the sink and of its peer in each round.
-    async fn snapshots(&self) -> Result<Vec<(f64, f64)>> {
+    async fn snapshots(&self) -> Result<()> {
         let rows = self.arguments.rows;
         let mut command = Command::new(self.arguments.built.binaries.join("materialize-sim"));
         let (_materialize, url) = Process::server(command.args(["--bench", &rows.to_string()]))?;
-        // This also compiles the component.
-        drop(self.start_sink(&url).await?);
+        drop(self.start_sink(&self.programs[0], &url).await?);
         let file = self.folder.join("commands");
         let mut commands = std::io::BufWriter::new(std::fs::File::create(&file)?);
         for keys in self
@@ -134,84 +139,123 @@ impl Bench<'_> {
             }
         }
         commands.flush()?;
-        let mut runs = Vec::new();
-        for _ in 0..self.arguments.rounds {
-            let (_, sink) = self.start_sink(&url).await?;
-            ensure!(
-                self.server.query::<u64>(&["DBSIZE"]).await? == rows + 1,
-                "the sink has lost rows"
-            );
-            self.server.query::<()>(&["FLUSHALL"]).await?;
-            let mut command = Command::new("redis-cli");
-            command
-                .args(["-p", &self.server.port.to_string(), "--pipe"])
-                .stdin(std::fs::File::open(&file)?)
-                .stdout(Stdio::null());
-            let started = Instant::now();
-            Process::start(&mut command)?.finished().await?;
-            runs.push((sink, started.elapsed().as_secs_f64()));
-            ensure!(
-                self.server.query::<u64>(&["DBSIZE"]).await? == rows,
-                "redis-cli has lost rows"
-            );
-        }
-        Ok(runs)
+        let entrants = Entrant::all(&self.programs, [((), "redis-cli --pipe")]);
+        let runs = self
+            .arguments
+            .lineup
+            .take_turns(&entrants, async |entrant| {
+                let (run, keys) = match entrant {
+                    // The sink also stores its checkpoint.
+                    Entrant::Sink(program) => (self.start_sink(program, &url).await?.1, rows + 1),
+                    Entrant::Baseline(..) => (self.pipe(&file).await?, rows),
+                };
+                let found: u64 = self.server.query(&["DBSIZE"]).await?;
+                ensure!(found == keys, "{} has lost rows", entrant.name());
+                Ok(run)
+            });
+        print("a snapshot (aim 0.65)", rows, &entrants, &runs.await?);
+        Ok(())
     }
 
-    async fn changes(&self) -> Result<Vec<(f64, f64)>> {
+    async fn pipe(&self, commands: &Path) -> Result<Run> {
+        self.server.query::<()>(&["FLUSHALL"]).await?;
+        let mut command = Command::new("redis-cli");
+        command
+            .args(["-p", &self.server.port.to_string(), "--pipe"])
+            .stdin(std::fs::File::open(commands)?)
+            .stdout(Stdio::null());
+        self.timed(async { Ok(Process::start(&mut command)?.finished().await?.cpu_seconds) })
+            .await
+    }
+
+    async fn changes(&self) -> Result<()> {
+        let entrants = Entrant::all(&self.programs, [((), "psycopg and redis-py")]);
+        let changes = async |entrant: &Entrant<'_, ()>| self.commit_changes(entrant).await;
+        let runs = self.arguments.lineup.take_turns(&entrants, changes).await?;
+        let rows = self.arguments.commits * CHANGES;
+        print("changes (aim 3)", rows, &entrants, &runs);
+        Ok(())
+    }
+
+    async fn commit_changes(&self, entrant: &Entrant<'_, ()>) -> Result<Run> {
         let materialize =
             materialize_sim::Server::start(materialize_sim::Options::default()).await?;
         let (url, mut source) = (materialize.url(), Source::new(materialize.control())?);
-        let mut runs = Vec::new();
-        for _ in 0..self.arguments.rounds {
-            let (mut sink, _) = self.start_sink(&url).await?;
-            source.stall(true);
-            let first = source.commit(CHANGES)?;
-            let last =
-                (1..self.arguments.commits).try_fold(first, |_, _| source.commit(CHANGES))?;
-            let started = Instant::now();
-            source.stall(false);
-            committed(&self.server, &mut sink, last + 1).await?;
-            let seconds = started.elapsed().as_secs_f64();
-            drop(sink);
-
-            let mut command = tokio::process::Command::new(&self.arguments.python);
-            command
-                .arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("python/redis_loop.py"))
-                .stderr(Stdio::inherit());
-            let subscribe = format!(
-                "SUBSCRIBE bench ENVELOPE UPSERT (KEY (id)) WITH (SNAPSHOT = false) AS OF {} UP TO {}",
-                first - 1,
-                last + 1
-            );
-            command
-                .env("SUBSCRIBE", subscribe)
-                .env("MATERIALIZE_URL", &url)
-                .env("REDIS_URL", self.server.url());
-            let output = command.output().await?;
-            ensure!(output.status.success(), "the loop in Python has failed");
-            runs.push((seconds, serde_json::from_slice(&output.stdout)?));
+        let program = match entrant {
+            Entrant::Sink(program) => program,
+            Entrant::Baseline(..) => &self.programs[0],
+        };
+        let (mut sink, _) = self.start_sink(program, &url).await?;
+        source.stall(true);
+        let first = source.commit(CHANGES)?;
+        let last = (1..self.arguments.commits).try_fold(first, |_, _| source.commit(CHANGES))?;
+        if let Entrant::Sink(_) = entrant {
+            let before = sink.usage()?.cpu_seconds;
+            let catch_up = async {
+                source.stall(false);
+                committed(&self.server, &mut sink, last + 1).await?;
+                Ok(sink.usage()?.cpu_seconds - before)
+            };
+            return self.timed(catch_up).await;
         }
-        Ok(runs)
+        drop(sink);
+        source.stall(false);
+        let subscribe = format!(
+            "SUBSCRIBE bench ENVELOPE UPSERT (KEY (id)) WITH (SNAPSHOT = false) AS OF {} UP TO {}",
+            first - 1,
+            last + 1
+        );
+        let output = self.folder.join("seconds");
+        let mut command = Command::new(&self.arguments.python);
+        command
+            .arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("python/redis_loop.py"))
+            .env("SUBSCRIBE", subscribe)
+            .env("MATERIALIZE_URL", &url)
+            .env("REDIS_URL", self.server.url())
+            .stdout(std::fs::File::create(&output)?);
+        let run = self
+            .timed(async { Ok(Process::start(&mut command)?.finished().await?.cpu_seconds) })
+            .await?;
+        // The loop reports its own time, which leaves out the start of Python.
+        let seconds = serde_json::from_slice(&std::fs::read(output)?)?;
+        Ok(Run { seconds, ..run })
     }
 
-    /// Starts the sink on an empty server, and returns it with the seconds until its first commit.
-    async fn start_sink(&self, materialize: &str) -> Result<(Process, f64)> {
+    /// Starts the sink on an empty server, and returns it with the run up to its first commit.
+    async fn start_sink(&self, program: &Program, materialize: &str) -> Result<(Process, Run)> {
         self.server.query::<()>(&["FLUSHALL"]).await?;
-        let config = self.folder.join("bench.toml");
+        let folder = tempfile::tempdir_in(self.folder)?.keep();
+        let config = folder.join("bench.toml");
         let text = format!(
             "version = 2\nsink_id = 'bench'\nmaterialize.url = '{materialize}'\nsource = {{ object = 'bench', key = 'id' }}\ncapabilities.redis.main.url = '{}'\n",
             self.server.url()
         );
         std::fs::write(&config, text)?;
-        let started = Instant::now();
-        let mut sink = start::program(
-            &self.arguments.built.binaries,
-            &self.arguments.built.component,
-            &config,
-        )?;
-        committed(&self.server, &mut sink, 1).await?;
-        Ok((sink, started.elapsed().as_secs_f64()))
+        let mut sink = Process::start(&mut program.run(&config))?;
+        let snapshot = async {
+            committed(&self.server, &mut sink, 1).await?;
+            Ok(sink.usage()?.cpu_seconds)
+        };
+        let run = self.timed(snapshot).await?;
+        Ok((sink, run))
+    }
+
+    /// Measures `work`, which returns the CPU seconds of its client.
+    async fn timed(&self, work: impl Future<Output = Result<f64>>) -> Result<Run> {
+        let (started, before) = (Instant::now(), self.server_cpu_seconds().await?);
+        let cpu_seconds = work.await?;
+        Ok(Run {
+            seconds: started.elapsed().as_secs_f64(),
+            cpu_seconds,
+            server_cpu_seconds: self.server_cpu_seconds().await? - before,
+        })
+    }
+
+    async fn server_cpu_seconds(&self) -> Result<f64> {
+        let info: String = self.server.query(&["INFO", "cpu"]).await?;
+        let fields = info.lines().filter_map(|line| line.split_once(':'));
+        let used = fields.filter(|(name, _)| ["used_cpu_sys", "used_cpu_user"].contains(name));
+        used.map(|(_, seconds)| Ok(seconds.parse::<f64>()?)).sum()
     }
 }
 

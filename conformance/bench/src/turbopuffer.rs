@@ -4,11 +4,11 @@
 //! | what | beside | aim |
 //! | --- | --- | --- |
 //! | rows per second, 8 columns | `python/loader.py`: one process, unconditional upserts | 3 times it |
-//! | the same with 2 texts and a vector of 768 numbers | the same | 8 times it |
+//! | the same with 2 texts and a vector of 768 numbers | the same | 7 times it |
 //! | both with typed values | the same | the same |
 //! | with `--distant`, only those, with network delay and slow writes | the same, as distant | twice it |
 //! | with `--distant`, also [rows with embeddings](crate::embeddings) | | |
-//! | reading a snapshot through the host | the bytes of a bare COPY | 0.7 of it |
+//! | reading a snapshot through the host | the bytes of a bare COPY | 0.8 of it |
 //! | from a commit in Materialize to the commit in the target | | below 20 ms |
 //! | with `--namespaces`, only this: interleaved rows of so many tenants | one namespace | 0.5 of it |
 
@@ -16,6 +16,8 @@ use std::path::PathBuf;
 
 use crate::contender::{Contender, Run, Table};
 use crate::embeddings::{self, Workload};
+use crate::program::Lineup;
+use crate::spread::Spread;
 use crate::{Built, drain, latency, median_of, mib};
 
 /// Where things are, and how much to measure.
@@ -34,11 +36,13 @@ pub struct Arguments {
     /// services' published latency.
     #[arg(long, conflicts_with = "namespaces")]
     distant: bool,
+    /// Measure only these parts.
+    #[arg(long, value_enum, value_delimiter = ',', default_values = ["plain", "vectors", "reading", "latency"])]
+    only: Vec<Part>,
     #[command(flatten)]
     embeddings: embeddings::Arguments,
-    /// Rounds, in which all take turns; the median counts.
-    #[arg(long, default_value_t = 3)]
-    rounds: usize,
+    #[command(flatten)]
+    lineup: Lineup,
     #[command(flatten)]
     built: Built,
     /// A Python with psycopg and turbopuffer.
@@ -46,13 +50,24 @@ pub struct Arguments {
     python: PathBuf,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+enum Part {
+    Plain,
+    Vectors,
+    Reading,
+    Latency,
+}
+
 /// Measures everything and prints it.
 pub async fn measure(arguments: &Arguments) -> anyhow::Result<()> {
-    let sink = || Contender::wasm(&arguments.built.binaries, &arguments.built.component);
-    // Compiles the component, if it is not in the cache yet.
-    sink().run(&arguments.built.binaries, 1).await?;
+    let (built, lineup) = (&arguments.built, &arguments.lineup);
+    let programs = lineup.programs(built.program(), "turbopuffer");
+    for program in &programs {
+        // Compiles the component, if it is not in the cache yet.
+        Contender::wasm(program).run(&built.binaries, 1).await?;
+    }
     if let Some(count) = arguments.namespaces {
-        return measure_tenants(arguments, &sink(), count).await;
+        return measure_tenants(arguments, &Contender::wasm(&programs[0]), count).await;
     }
     if arguments.distant {
         embeddings::measure(&arguments.embeddings, &arguments.built, &arguments.python).await?;
@@ -60,40 +75,40 @@ pub async fn measure(arguments: &Arguments) -> anyhow::Result<()> {
             return Ok(());
         }
     }
-    let mut typed = sink();
+    let mut typed = Contender::wasm(&programs[0]);
     typed.is_typed = true;
-    let mut contenders = [sink(), typed, Contender::loader(&arguments.python)];
-    for contender in &mut contenders {
+    let builds = programs.iter();
+    let builds = builds.map(|program| (&*program.name, Contender::wasm(program)));
+    let others = [
+        ("this build, typed values", typed),
+        ("the loader in Python", Contender::loader(&arguments.python)),
+    ];
+    let mut contenders = Vec::from_iter(builds.chain(others));
+    for (_, contender) in &mut contenders {
         contender.is_distant = arguments.distant;
     }
-    for (table, rows, aim) in [
-        (Table::Plain, arguments.rows, 3.0),
-        (Table::Vectors, arguments.vector_rows, 8.0),
+    for (part, table, rows, aim) in [
+        (Part::Plain, Table::Plain, arguments.rows, 3.0),
+        (Part::Vectors, Table::Vectors, arguments.vector_rows, 7.0),
     ] {
-        let mut runs = [Vec::new(), Vec::new(), Vec::new()];
-        for round in 1..=arguments.rounds {
-            eprintln!("round {round}/{}: {table:?}, {rows} rows", arguments.rounds);
-            for (contender, runs) in contenders.iter().zip(&mut runs) {
-                let run = contender.run_table(&arguments.built.binaries, rows, table);
-                runs.push(run.await?);
-            }
+        if arguments.only.contains(&part) {
+            let runs = lineup.take_turns(&contenders, async |(_, contender)| {
+                contender.run_table(&built.binaries, rows, table).await
+            });
+            let aim = if arguments.distant { 2.0 } else { aim };
+            let title = format!("{table:?}, {rows} rows (aim {aim})");
+            print(&title, &contenders, &runs.await?);
         }
-        let medians = runs.map(|runs| median_of(runs, |run| run.seconds));
-        print(table, medians, if arguments.distant { 2.0 } else { aim });
     }
     if arguments.distant {
         return Ok(());
     }
-    let mut rounds = Vec::new();
-    for _ in 0..arguments.rounds {
-        rounds.push(drain::measure(&arguments.built.binaries, arguments.rows).await?);
+    if arguments.only.contains(&Part::Reading) {
+        drain::measure(built, lineup, arguments.rows).await?;
     }
-    let drained = median_of(rounds, |drained| drained.host / drained.copy);
-    let ratio = drained.host / drained.copy;
-    println!(
-        "\nreading alone: {:.0} rows/s through the host, {:.0} rows/s as a bare COPY: {ratio:.2} (aim 0.7)",
-        drained.host, drained.copy,
-    );
+    if !arguments.only.contains(&Part::Latency) {
+        return Ok(());
+    }
     let latency = latency::measure(&arguments.built.binaries, &arguments.built.component).await?;
     let ms = |time: std::time::Duration| time.as_secs_f64() * 1000.0;
     println!(
@@ -109,17 +124,13 @@ async fn measure_tenants(
     wasm: &Contender,
     count: u64,
 ) -> anyhow::Result<()> {
-    let mut runs = [Vec::new(), Vec::new()];
-    for _ in 0..arguments.rounds {
-        for (is_routed, runs) in [false, true].into_iter().zip(&mut runs) {
-            let table = Table::Tenants { count, is_routed };
-            runs.push(
-                wasm.run_table(&arguments.built.binaries, arguments.rows, table)
-                    .await?,
-            );
-        }
-    }
-    let [single, routed] = runs.map(|runs| median_of(runs, |run| run.seconds));
+    let tables = [false, true].map(|is_routed| Table::Tenants { count, is_routed });
+    let runs = arguments.lineup.take_turns(&tables, async |table| {
+        wasm.run_table(&arguments.built.binaries, arguments.rows, *table)
+            .await
+    });
+    let runs = runs.await?;
+    let [single, routed] = [0, 1].map(|at| median_of(runs[at].clone(), |run| run.seconds));
     println!(
         "{count} namespaces: {:.0} rows/s, {:.2} of one namespace (aim 0.5)\n\
          {:.1} writes for each namespace (aim: below 10), peak {:.0} MiB (aim 400)",
@@ -131,28 +142,27 @@ async fn measure_tenants(
     Ok(())
 }
 
-fn print(table: Table, [text, typed, python]: [Run; 3], aim: f64) {
-    let ratio = |run: Run| run.rows_per_second() / python.rows_per_second();
+/// Prints a table. The last contender is the baseline.
+fn print(title: &str, contenders: &[(&str, Contender)], runs: &[Vec<Run>]) {
     println!(
-        "\n{table:?}: {:.2} times the loader in Python, {:.2} with typed values (aim {aim})",
-        ratio(text),
-        ratio(typed)
+        "\n{title:<32} {:>24} {:>18} {:>18} {:>9} {:>9} {:>9} {:>15}",
+        "rows/s", "ratio", "own CPU s", "requests", "MiB each", "peak MiB", "servers' CPU s"
     );
-    println!(
-        "{:<8} {:>10} {:>10} {:>9} {:>12} {:>11} {:>9} {:>15}",
-        "", "rows", "rows/s", "requests", "MiB each", "own CPU s", "peak MiB", "servers' CPU s"
-    );
-    for (name, run) in [("text", text), ("typed", typed), ("python", python)] {
-        let written = run.written;
+    for ((name, _), own) in contenders.iter().zip(runs) {
+        let median = median_of(own.clone(), |run| run.seconds);
+        let written = median.written;
         println!(
-            "{name:<8} {:>10} {:>10.0} {:>9} {:>12.2} {:>11.2} {:>9.0} {:>15}",
-            run.rows,
-            run.rows_per_second(),
+            "{name:<32} {:24} {:18.2} {:18.2} {:>9} {:>9.2} {:>9.0} {:>15}",
+            Spread::of(own, Run::rows_per_second),
+            Spread::of_ratio(own, &runs[runs.len() - 1], Run::rows_per_second),
+            Spread::of(own, |run| run.cpu_seconds),
             written.requests,
             mib(written.bytes) / written.requests.max(1) as f64,
-            run.cpu_seconds,
-            mib(run.peak_bytes),
-            format!("{:.2} + {:.2}", run.materialize_cpu, run.turbopuffer_cpu),
+            mib(median.peak_bytes),
+            format!(
+                "{:.2} + {:.2}",
+                median.materialize_cpu, median.turbopuffer_cpu
+            ),
         );
     }
 }

@@ -12,7 +12,8 @@ use tempfile::TempDir;
 
 use crate::process::{Process, Usage};
 use crate::program::{Lineup, Program};
-use crate::{contender, median_of, mib, target};
+use crate::spread::Spread;
+use crate::{contender, mib, target};
 
 const CONFIG: &str = "bench.toml";
 
@@ -25,6 +26,9 @@ pub struct Arguments {
     /// Rows of the view that a running worker compares while it changes.
     #[arg(long, default_value_t = 1_000_000)]
     changing_rows: u64,
+    /// Measure only the `verify` command with PostgreSQL.
+    #[arg(long)]
+    only_postgres: bool,
     #[command(flatten)]
     lineup: Lineup,
     /// Folder with the release binaries.
@@ -41,28 +45,28 @@ impl Arguments {
         self.lineup.programs(own, sink)
     }
 
-    /// Prints the median of each sink, and its ratio to a baseline that took `baseline` seconds.
-    fn print(
-        &self,
-        title: &str,
-        sinks: &[Loaded],
-        runs: Vec<Vec<(f64, Usage)>>,
-        baseline: Option<f64>,
-    ) {
-        println!("\n{title:<40}    rows/s  own CPU s  peak MiB  ratio");
-        for (sink, runs) in sinks.iter().zip(runs) {
-            let (seconds, usage) = median_of(runs, |run| run.0);
+    /// Prints a line for each sink. A further list in `runs` is that of the baseline.
+    fn print(&self, title: &str, sinks: &[Loaded], runs: &[Vec<(f64, Usage)>]) {
+        println!(
+            "\n{title:<36} {:>24} {:>18} {:>16} {:>18}",
+            "rows/s", "own CPU s", "peak MiB", "ratio"
+        );
+        let rate = |run: &(f64, Usage)| self.rows as f64 / run.0;
+        let baseline = runs.get(sinks.len());
+        for (sink, own) in sinks.iter().zip(runs) {
+            let ratio = baseline.map(|baseline| Spread::of_ratio(own, baseline, rate));
             println!(
-                "{:<40} {:>9.0} {:>10.2} {:>9.0} {:>6}",
+                "{:<36} {:24} {:18.2} {:16} {}",
                 sink.program.name,
-                self.rows as f64 / seconds,
-                usage.cpu_seconds,
-                mib(usage.peak_bytes),
-                baseline.map_or(String::new(), |baseline| format!(
-                    "{:.2}",
-                    baseline / seconds
-                )),
+                Spread::of(own, rate),
+                Spread::of(own, |run| run.1.cpu_seconds),
+                Spread::of(own, |run| mib(run.1.peak_bytes)),
+                ratio.map_or(String::new(), |ratio| format!("{ratio:18.2}")),
             );
+        }
+        if let Some(baseline) = baseline {
+            let rate = Spread::of(baseline, rate);
+            println!("{:<36} {rate:24}", "psql COPY | md5sum of both sides");
         }
     }
 }
@@ -74,6 +78,9 @@ pub async fn measure(arguments: &Arguments) -> Result<()> {
     let (_materialize, url) = Process::server(server.args(["--bench", &rows.to_string()]))?;
     println!("verify of {rows} rows");
     postgres(arguments, &url).await?;
+    if arguments.only_postgres {
+        return Ok(());
+    }
     turbopuffer(arguments, &url).await?;
     let own = &arguments.programs("postgres")[0];
     crate::postgres::comparison::measure(own, arguments.changing_rows).await
@@ -102,21 +109,14 @@ async fn postgres(arguments: &Arguments, materialize: &str) -> Result<()> {
         // Otherwise the first reader would have to set the hint bits of all rows.
         client.batch_execute("VACUUM ANALYZE bench").await?;
     }
-    let mut copies = Vec::new();
-    let runs = arguments.lineup.take_turns(&sinks, async |sink| {
-        copies.push(copy_both(&cluster, &url, materialize)?);
-        sink.verify().await
-    });
-    let runs = runs.await?;
-    let copied = median_of(copies, |seconds| *seconds);
-    arguments.print(
-        "PostgreSQL (aim: a ratio of 0.6)",
-        &sinks,
-        runs,
-        Some(copied),
-    );
-    let rate = arguments.rows as f64 / copied;
-    println!("{:<40} {rate:>9.0}", "psql COPY | md5sum of both sides");
+    let entrants = Vec::from_iter(sinks.iter().map(Some).chain([None]));
+    let runs = arguments
+        .lineup
+        .take_turns(&entrants, async |entrant| match entrant {
+            Some(sink) => sink.verify().await,
+            None => Ok((copy_both(&cluster, &url, materialize)?, Usage::default())),
+        });
+    arguments.print("PostgreSQL (aim: a ratio of 0.6)", &sinks, &runs.await?);
     Ok(())
 }
 
@@ -173,7 +173,7 @@ async fn turbopuffer(arguments: &Arguments, materialize: &str) -> Result<()> {
         .lineup
         .take_turns(&sinks, async |sink| sink.verify().await)
         .await?;
-    arguments.print("the turbopuffer emulator", &sinks, runs, None);
+    arguments.print("the turbopuffer emulator", &sinks, &runs);
     Ok(())
 }
 

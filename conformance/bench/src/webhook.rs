@@ -3,8 +3,8 @@
 //!
 //! | beside | aim |
 //! | --- | --- |
-//! | a loop in Rust | 0.6 of it |
-//! | `httpx` and `asyncio` in Python | 3 times it |
+//! | a loop in Rust | 0.65 of it |
+//! | `aiohttp` and `orjson` in Python | as fast |
 //!
 //! The sink also reads the rows from the simulated Materialize in the measured time, and computes the
 //! keys of each change.
@@ -18,10 +18,12 @@ use std::time::{Duration, Instant};
 use anyhow::ensure;
 use serde_json::json;
 
+use crate::Built;
 use crate::blind_store::BlindStore;
 use crate::contender::OBJECT;
 use crate::process::Process;
-use crate::{Built, median_of, start};
+use crate::program::{Entrant, Lineup};
+use crate::spread::Spread;
 
 /// Where things are, and how much to measure.
 #[derive(clap::Args)]
@@ -35,12 +37,11 @@ pub struct Arguments {
     /// How long the server takes for each answer, in milliseconds.
     #[arg(long, default_value_t = 0)]
     answer_ms: u64,
-    /// Rounds, in which all take turns; the median counts.
-    #[arg(long, default_value_t = 3)]
-    rounds: usize,
+    #[command(flatten)]
+    lineup: Lineup,
     #[command(flatten)]
     built: Built,
-    /// A Python with httpx.
+    /// A Python with aiohttp.
     #[arg(long, hide = true)]
     python: PathBuf,
 }
@@ -53,18 +54,14 @@ pub struct Requests {
     in_flight: usize,
 }
 
-#[derive(Clone, Copy)]
-enum Contender {
-    Sink,
+enum Baseline {
     Rust,
     Python,
 }
 
-/// Each with its name, and how many times as fast the sink should be.
-const CONTENDERS: [(Contender, &str, &str); 3] = [
-    (Contender::Sink, "mz-wasm-sink run", ""),
-    (Contender::Rust, "a loop in Rust", "0.6"),
-    (Contender::Python, "httpx and asyncio in Python", "3"),
+const BASELINES: [(Baseline, &str); 2] = [
+    (Baseline::Rust, "a loop in Rust"),
+    (Baseline::Python, "aiohttp and orjson in Python"),
 ];
 
 #[derive(Clone, Copy)]
@@ -76,24 +73,28 @@ struct Run {
 
 /// Measures all contenders and prints a table.
 pub async fn measure(arguments: &Arguments) -> anyhow::Result<()> {
-    println!(
-        "{:<28} {:>9} {:>11} {:>9} {:>5} {:>15}",
-        "", "in flight", "requests/s", "sink / it", "aim", "CPU µs / event"
-    );
+    let programs = arguments
+        .lineup
+        .programs(arguments.built.program(), "webhook");
+    let entrants = Entrant::all(&programs, BASELINES);
     for &in_flight in &arguments.in_flight {
-        let mut runs = CONTENDERS.map(|_| Vec::new());
-        for _ in 0..arguments.rounds {
-            for ((contender, ..), runs) in CONTENDERS.iter().zip(&mut runs) {
-                runs.push(arguments.run(*contender, in_flight).await?);
-            }
-        }
-        let mut sink = None;
-        for ((_, name, aim), runs) in CONTENDERS.iter().zip(runs) {
-            let Run { seconds, cpu } = median_of(runs, |run| run.seconds);
+        let run = async |entrant: &Entrant<'_, _>| arguments.run(entrant, in_flight).await;
+        let runs = arguments.lineup.take_turns(&entrants, run).await?;
+        println!(
+            "{:<32} {:>22} {:>29} {:>17}",
+            format!("{in_flight} in flight"),
+            "requests/s",
+            "of the Rust loop (aim 0.65)",
+            "CPU µs / event"
+        );
+        let rate = |run: &Run| arguments.events as f64 / run.seconds;
+        for (entrant, own) in entrants.iter().zip(&runs) {
             println!(
-                "{name:<28} {in_flight:>9} {:>11.0} {:>9.2} {aim:>5} {cpu:>15.0}",
-                arguments.events as f64 / seconds,
-                seconds / *sink.get_or_insert(seconds),
+                "{:<32} {:22} {:29.2} {:17}",
+                entrant.name(),
+                Spread::of(own, rate),
+                Spread::of_ratio(own, &runs[programs.len()], rate),
+                Spread::of(own, |run| run.cpu),
             );
         }
     }
@@ -102,26 +103,26 @@ pub async fn measure(arguments: &Arguments) -> anyhow::Result<()> {
 
 impl Arguments {
     /// Measures from the first event to the last one.
-    async fn run(&self, contender: Contender, in_flight: usize) -> anyhow::Result<Run> {
+    async fn run(&self, entrant: &Entrant<'_, Baseline>, in_flight: usize) -> anyhow::Result<Run> {
         let endpoint = BlindStore::slow(Duration::from_millis(self.answer_ms)).await?;
         let (url, events) = (endpoint.url(), self.events);
         let folder = tempfile::tempdir()?;
         let mut materialize = None;
-        let mut process = match contender {
-            Contender::Sink => {
+        let mut process = match entrant {
+            Entrant::Sink(program) => {
                 let mut server = Command::new(self.built.binaries.join("materialize-sim"));
                 let server = Process::server(server.args(["--bench", &events.to_string()]))?;
                 let (_, source) = materialize.insert(server);
                 let config = folder.path().join("bench.toml");
                 std::fs::write(&config, configuration(source, url, in_flight))?;
-                start::program(&self.built.binaries, &self.built.component, &config)?
+                Process::start(&mut program.run(&config))?
             }
-            Contender::Rust => Process::start(
+            Entrant::Baseline(Baseline::Rust, _) => Process::start(
                 Command::new(self.built.binaries.join("bench"))
                     .args(["requests", url])
                     .args([events.to_string(), in_flight.to_string()]),
             )?,
-            Contender::Python => {
+            Entrant::Baseline(Baseline::Python, _) => {
                 let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("python/webhook.py");
                 Process::start(
                     Command::new(&self.python)

@@ -73,6 +73,9 @@ const REPAIR: &str = "repair";
 /// With this one, good sinks run beside components that compute without an end.
 const NEIGHBOURS: &str = "neighbours";
 
+/// With this first argument, the benchmark that the other arguments name runs under `perf`.
+const PROFILE: &str = "profile";
+
 /// The sinks that are compared in `languages`.
 const SINKS: [&str; 9] = [
     "kv-columns",
@@ -88,6 +91,11 @@ const SINKS: [&str; 9] = [
 
 /// Runs a benchmark. The arguments are passed to the benchmark program.
 pub fn run(arguments: &[String]) -> Result<ExitCode> {
+    if let Some((first, others)) = arguments.split_first()
+        && first == PROFILE
+    {
+        return with_symbols(others);
+    }
     toolchain::ready()?;
     if matches!(
         arguments.first().map(String::as_str),
@@ -108,12 +116,15 @@ pub fn run(arguments: &[String]) -> Result<ExitCode> {
     }
     let mut command = match arguments.split_first() {
         Some((first, others)) if first == LANGUAGES => languages(others)?,
-        Some((first, others)) if first == TURBOPUFFER => of_sink(TURBOPUFFER, TURBOPUFFER, others)?,
+        Some((first, others)) if first == TURBOPUFFER => {
+            guests::run(&["probe".into()])?;
+            of_sink(TURBOPUFFER, TURBOPUFFER, others)?
+        }
         Some((first, others)) if first == POSTGRES => of_sink(POSTGRES, POSTGRES, others)?,
         Some((first, others)) if first == REDIS => of_sink(REDIS, REDIS, others)?,
         Some((first, others)) if first == OPENSEARCH => of_sink(OPENSEARCH, OPENSEARCH, others)?,
         Some((first, others)) if first == WEBHOOK => of_sink(WEBHOOK, WEBHOOK, others)?,
-        Some((first, _)) if [TENANTS, "catalog", "crowd"].contains(&&**first) => {
+        Some((first, _)) if [TENANTS, "catalog", "crowd", "restart"].contains(&&**first) => {
             tenants(arguments)?
         }
         Some((first, others)) if first == SECRETS => {
@@ -147,12 +158,47 @@ pub fn run(arguments: &[String]) -> Result<ExitCode> {
         Some((first, others)) if first == NEIGHBOURS => neighbours(others)?,
         _ => of_sink("path", TURBOPUFFER, arguments)?,
     };
+    if guests::keeps_symbols() {
+        return profile(&command);
+    }
     let status = command
         .status()
         .context("the benchmark could not be started")?;
     if !status.success() {
         bail!("the benchmark failed");
     }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Runs this task again, in an environment in which the program and the components keep their symbols.
+fn with_symbols(arguments: &[String]) -> Result<ExitCode> {
+    let mut command = Command::new(std::env::current_exe()?);
+    command.arg("bench").args(arguments);
+    command.env("CARGO_PROFILE_RELEASE_STRIP", "false");
+    process::run(command.env(guests::STRIP_VARIABLE, "false"))?;
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Records all processes of a benchmark in `target/perf.data`, and prints the functions that took the most
+/// time.
+fn profile(benchmark: &Command) -> Result<ExitCode> {
+    let data = process::target()?.join("perf.data");
+    let mut record = Command::new("perf");
+    record
+        .args(["record", "--freq", "999", "--output"])
+        .arg(&data);
+    record
+        .arg(benchmark.get_program())
+        .args(benchmark.get_args());
+    record.env("MZ_WASM_SINK_PERF_MAP", "1");
+    process::run(&mut record).context("the profile needs Linux and `perf`")?;
+    let mut report = Command::new("perf");
+    report.args(["report", "--stdio", "--sort", "dso,symbol"]);
+    process::run(
+        report
+            .args(["--percent-limit", "0.3", "--input"])
+            .arg(&data),
+    )?;
     Ok(ExitCode::SUCCESS)
 }
 

@@ -1,6 +1,6 @@
 //! The settings of the compiler and the runtime.
 
-use wasmtime::{PoolingAllocationConfig, Strategy};
+use wasmtime::{PoolingAllocationConfig, ProfilingStrategy, Strategy};
 
 use crate::error::LoadError;
 use crate::structure::ComponentLimits;
@@ -22,6 +22,10 @@ pub(crate) fn new(strategy: Strategy, pool: Option<u32>) -> Result<wasmtime::Eng
     if strategy == Strategy::Winch {
         // Only profilers and debuggers need these tables, and every `test` would load them.
         config.generate_address_map(false).native_unwind_info(false);
+    }
+    // `cargo xtask bench profile` sets this, so that `perf` can name the functions of components.
+    if std::env::var_os("MZ_WASM_SINK_PERF_MAP").is_some() {
+        config.profiler(ProfilingStrategy::PerfMap);
     }
     if let Some(instances) = pool {
         config.async_stack_zeroing(true);

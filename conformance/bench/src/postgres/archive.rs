@@ -46,11 +46,14 @@ pub async fn measure(arguments: &Arguments) -> Result<()> {
         let name = format!("deletes, {}", program.name);
         cases.push((Contender::new(&name, None), program, None));
     }
-    for _ in 0..arguments.lineup.rounds() {
-        for (contender, program, marked) in &mut cases {
-            let run = commits(arguments, program, &target, *marked).await?;
-            contender.runs.push(run);
-        }
+    let runs = arguments
+        .lineup
+        .take_turns(&cases, async |(_, program, marked)| {
+            commits(arguments, program, &target, *marked).await
+        });
+    let runs = runs.await?;
+    for ((contender, ..), runs) in cases.iter_mut().zip(runs) {
+        contender.runs = runs;
     }
     println!(
         "{} commits of {CHANGES} changes in a view of {ROWS} rows; the aim is an upper limit",

@@ -1,12 +1,14 @@
 //! Measures many commits with updates, inserts and deletes.
 
+use std::collections::BTreeMap;
+
 use anyhow::ensure;
 use bytes::Bytes;
 use materialize_sim::{Options, Server};
 
 use super::source::{COLUMNS, ROWS, Source};
 use super::{Arguments, Contender, Run, TABLE, Target, Watch, print};
-use crate::program::Program;
+use crate::program::{Program, rotated};
 
 const DIFFERENT: &str = "the programs have written different rows";
 
@@ -45,15 +47,15 @@ async fn measure_with(
         ]);
     }
     let mut counts = Vec::new();
-    for round in 1..=arguments.lineup.rounds() {
-        eprintln!("round {round}/{}: changes", arguments.lineup.rounds());
-        let own = sink(arguments, &programs[0], target, setting).await?;
-        let expected = target.digest(TABLE).await?;
-        let mut runs = vec![own.run];
-        for other in &programs[1..] {
-            runs.push(sink(arguments, other, target, setting).await?.run);
-            ensure!(target.digest(TABLE).await? == expected, DIFFERENT);
+    for (round, is_counted) in arguments.lineup.rounds().enumerate() {
+        let (mut sinks, mut expected) = (BTreeMap::new(), None);
+        for at in rotated(programs.len(), round) {
+            sinks.insert(at, sink(arguments, &programs[at], target, setting).await?);
+            let digest = target.digest(TABLE).await?;
+            ensure!(*expected.get_or_insert(digest.clone()) == digest, DIFFERENT);
         }
+        let (own, expected) = (&sinks[&0], expected.unwrap_or_default());
+        let mut runs = Vec::from_iter(sinks.values().map(|sink| sink.run));
 
         let subscribe = format!(
             "SUBSCRIBE {TABLE} ENVELOPE UPSERT (KEY (id)) WITH (SNAPSHOT = false) AS OF {} UP TO {}",
@@ -72,9 +74,9 @@ async fn measure_with(
             runs.extend(psycopg("changes")?);
             ensure!(target.digest(TABLE).await? == expected, DIFFERENT);
         }
-        counts.push(own.frontiers.len());
+        counts.extend(is_counted.then_some(own.frontiers.len()));
         for (contender, run) in contenders.iter_mut().zip(runs) {
-            contender.runs.push(run);
+            contender.runs.extend(is_counted.then_some(run));
         }
     }
     let setting = setting.unwrap_or("default settings");

@@ -32,9 +32,10 @@ use anyhow::ensure;
 use serde_json::json;
 use tempfile::TempDir;
 
+use crate::Built;
 use crate::process::Process;
 use crate::program::{Lineup, Program};
-use crate::{Built, median_of};
+use crate::spread::Spread;
 use target::Target;
 
 /// The name of the table, in Materialize and in PostgreSQL.
@@ -70,10 +71,6 @@ pub async fn measure(arguments: &Arguments) -> anyhow::Result<()> {
 }
 
 impl Built {
-    fn program(&self) -> Program {
-        Program::own(&self.binaries, &self.component)
-    }
-
     fn programs(&self, lineup: &Lineup) -> Vec<Program> {
         lineup.programs(self.program(), "postgres")
     }
@@ -202,22 +199,22 @@ impl Contender {
     }
 }
 
-/// Prints the medians. The first contender is the sink.
+/// Prints a table. The first contender is the sink.
 fn print(contenders: impl IntoIterator<Item = Contender>, rows: u64) {
     println!(
-        "{:<40} {:>9} {:>9} {:>5} {:>10} {:>13}",
+        "{:<40} {:>24} {:>18} {:>5} {:>18} {:>18}",
         "", "rows/s", "sink / it", "aim", "own CPU s", "server CPU s"
     );
     let mut sink = None;
     for Contender { name, aim, runs } in contenders {
-        let median = median_of(runs, |run| run.seconds);
+        let sink = sink.get_or_insert_with(|| runs.clone());
         println!(
-            "{name:<40} {:>9.0} {:>9.2} {:>5} {:>10.2} {:>13.2}",
-            rows as f64 / median.seconds,
-            median.seconds / *sink.get_or_insert(median.seconds),
+            "{name:<40} {:24} {:18.2} {:>5} {:18.2} {:18.2}",
+            Spread::of(&runs, |run| rows as f64 / run.seconds),
+            Spread::of_ratio(&runs, sink, |run| run.seconds),
             aim.map(|aim| aim.to_string()).unwrap_or_default(),
-            median.cpu_seconds,
-            median.server_cpu_seconds,
+            Spread::of(&runs, |run| run.cpu_seconds),
+            Spread::of(&runs, |run| run.server_cpu_seconds),
         );
     }
 }

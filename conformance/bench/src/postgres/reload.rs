@@ -14,6 +14,7 @@ use super::source::{COLUMNS, create_table, row};
 use super::{Run, TABLE, Target, Watch};
 use crate::process::own_cpu_seconds;
 use crate::program::{Lineup, Program};
+use crate::spread::Spread;
 use crate::{Built, median_of, mib};
 
 /// The name of each step, with the version and the multiplicity of the rows that it changes.
@@ -47,16 +48,14 @@ struct Step {
 pub async fn measure(arguments: &Arguments) -> Result<()> {
     let (target, rows) = (Target::start().await?, arguments.rows);
     let programs = arguments.built.programs(&arguments.lineup);
-    let mut baselines = Vec::new();
     let rounds = arguments.lineup.take_turns(&programs, async |program| {
-        let steps = reload(program, &target, rows).await?;
-        if program.name == programs[0].name {
-            baselines.push(copy_and_update(&target, rows).await?);
-        }
-        Ok(steps)
+        reload(program, &target, rows).await
     });
     let rounds = rounds.await?;
-    let baseline = median_of(baselines, |run| run.seconds);
+    let baselines = arguments
+        .lineup
+        .take_turns(&[()], async |()| copy_and_update(&target, rows).await);
+    let baseline = median_of(baselines.await?.remove(0), |run| run.seconds);
     println!("reload of {rows} rows with 8 columns and an integer key");
     println!(
         "baseline, COPY into a temporary table and UPDATE ... FROM: {:.2} s, {:.2} server CPU s",
@@ -65,7 +64,7 @@ pub async fn measure(arguments: &Arguments) -> Result<()> {
     for (program, rounds) in programs.iter().zip(rounds) {
         println!("\n{}", program.name);
         println!(
-            "{:<20} seconds  own CPU s  server CPU s  simulator CPU s  scans  peak MiB",
+            "{:<20}            seconds  own CPU s  server CPU s  simulator CPU s  scans  peak MiB",
             ""
         );
         let median = |at: usize| {
@@ -75,8 +74,8 @@ pub async fn measure(arguments: &Arguments) -> Result<()> {
         for (at, (name, _)) in STEPS.iter().enumerate() {
             let step = median(at);
             println!(
-                "{name:<20} {:>7.2} {:>10.2} {:>13.2} {:>16.2} {:>6} {:>9.0}",
-                step.run.seconds,
+                "{name:<20} {:18.2} {:>10.2} {:>13.2} {:>16.2} {:>6} {:>9.0}",
+                Spread::of(&rounds, |steps| steps[at].run.seconds),
                 step.run.cpu_seconds,
                 step.run.server_cpu_seconds,
                 step.simulator_cpu_seconds,

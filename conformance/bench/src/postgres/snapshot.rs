@@ -4,7 +4,7 @@ use std::process::Command;
 
 use super::{Arguments, Contender, Run, TABLE, Target, Watch, print};
 use crate::process::{self, Process};
-use crate::program::Program;
+use crate::program::{Program, rotated};
 
 /// Measures all contenders and prints a table.
 pub async fn measure(arguments: &Arguments, target: &Target) -> anyhow::Result<()> {
@@ -34,15 +34,15 @@ pub async fn measure(arguments: &Arguments, target: &Target) -> anyhow::Result<(
         Contender::new("limit: COPY of ready bytes, text", None),
         Contender::new("limit: COPY of ready bytes, binary", None),
     ]);
-    for round in 1..=arguments.lineup.rounds() {
-        eprintln!("round {round}/{}: a snapshot", arguments.lineup.rounds());
-        let mut runs = Vec::new();
-        for program in &programs {
+    for (round, counts) in arguments.lineup.rounds().enumerate() {
+        let mut sinks = vec![None; programs.len()];
+        for at in rotated(programs.len(), round) {
             target.drop_tables().await?;
             target.settle().await?;
-            runs.push(sink(program, target, &url).await?);
+            sinks[at] = Some(sink(&programs[at], target, &url).await?);
             target.check_count(TABLE, rows).await?;
         }
+        let mut runs = Vec::from_iter(sinks.into_iter().flatten());
 
         prepare(target).await?;
         let watch = Watch::start(target)?;
@@ -69,7 +69,7 @@ pub async fn measure(arguments: &Arguments, target: &Target) -> anyhow::Result<(
             target.check_count(TABLE, rows).await?;
         }
         for (contender, run) in contenders.iter_mut().zip(runs) {
-            contender.runs.push(run);
+            contender.runs.extend(counts.then_some(run));
         }
     }
     println!("\nsnapshot of {rows} rows with 8 columns into an empty table with a primary key");

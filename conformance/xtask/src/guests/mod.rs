@@ -19,6 +19,14 @@ const PACKAGE: &str = "materialize:sink/";
 /// The package with which an engine reads its script.
 const SCRIPT: &str = "materialize:script/";
 
+/// The variable with which cargo's setting `strip` is overridden for components.
+pub const STRIP_VARIABLE: &str = "CARGO_PROFILE_GUEST_STRIP";
+
+/// Returns whether components are built with the names of their functions, for a profile.
+pub fn keeps_symbols() -> bool {
+    std::env::var_os(STRIP_VARIABLE).is_some_and(|value| value == "false")
+}
+
 /// Names of the components.
 pub fn names() -> Vec<&'static str> {
     rust::names().chain(scripts::names()).collect()
@@ -52,7 +60,7 @@ pub fn compile_builtin(name: &str) -> Result<Vec<u8>> {
 fn components(is_wanted: &dyn Fn(&str) -> bool) -> Result<Vec<PathBuf>> {
     let directory = process::target()?.join("guests");
     fs::create_dir_all(&directory).with_context(|| format!("creating {}", directory.display()))?;
-    let unpacked = builtins::unpack(&directory, is_wanted)?;
+    let unpacked = builtins::unpack(&directory, &|name| is_wanted(name) && !keeps_symbols())?;
     let is_wanted = |name: &str| is_wanted(name) && unpacked.iter().all(|done| done != name);
     let mut components: Vec<_> = unpacked.iter().map(|name| file(&directory, name)).collect();
     if rust::names().any(is_wanted) {

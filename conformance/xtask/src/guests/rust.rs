@@ -7,7 +7,7 @@ use std::time::SystemTime;
 use anyhow::{Context, Result, bail};
 use wit_component::ComponentEncoder;
 
-use super::{check_world, file};
+use super::{check_world, file, keeps_symbols};
 use crate::process;
 use crate::toolchain::{TARGET, Toolchain};
 
@@ -135,7 +135,7 @@ pub(super) fn components(
     let mut components = Vec::new();
     for (guest, module) in guests.iter().zip(modules) {
         let component = file(directory, guest.component);
-        if !newer(&component, &[&module, &std::env::current_exe()?]) {
+        if keeps_symbols() || !newer(&component, &[&module, &std::env::current_exe()?]) {
             encode(&module, &component)
                 .with_context(|| format!("making a component of {}", guest.package))?;
         }
