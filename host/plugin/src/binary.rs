@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::error::LoadError;
+use crate::recent::{Identity, RecentFiles};
 use crate::script;
 use crate::structure::{self, ComponentLimits, Refusal, Structure};
 use crate::text::clean;
@@ -17,6 +18,8 @@ pub(crate) struct Binary {
     pub(crate) bytes: Vec<u8>,
     /// `sha256:` and the SHA-256 of the bytes in hex.
     pub(crate) digest: String,
+    /// The identity of the whole file, with its script.
+    pub(crate) identity: Arc<Identity>,
 }
 
 impl Binary {
@@ -24,6 +27,7 @@ impl Binary {
     pub(crate) fn read(
         path: &Path,
         limits: &ComponentLimits,
+        recent: Option<&RecentFiles>,
         pinned: Option<&str>,
     ) -> Result<Self, LoadError> {
         let failed = |source| LoadError::Read {
@@ -35,11 +39,11 @@ impl Binary {
         if !found.is_file() {
             return Err(failed(std::io::Error::other("it is not a regular file")));
         }
-        let mut bytes = Vec::new();
+        let mut bytes = Vec::with_capacity(found.len().min(limits.size) as usize + 1);
         let file = File::open(path).map_err(failed)?;
         let mut file = file.take(limits.size.saturating_add(1));
         file.read_to_end(&mut bytes).map_err(failed)?;
-        Self::new(path, bytes, limits, pinned)
+        Self::new(path, bytes, limits, recent, pinned)
     }
 
     /// Like `read`, for bytes that are already in memory. `path` only names them in errors.
@@ -47,11 +51,15 @@ impl Binary {
         path: &Path,
         bytes: Vec<u8>,
         limits: &ComponentLimits,
+        recent: Option<&RecentFiles>,
         pinned: Option<&str>,
     ) -> Result<Self, LoadError> {
+        let identity =
+            recent.map_or_else(|| Identity::of(&bytes), |recent| recent.identify(&bytes));
         let binary = Self {
             path: path.to_owned(),
-            digest: digest(&bytes),
+            digest: identity.digest.clone(),
+            identity,
             bytes,
         };
         if binary.bytes.len() as u64 > limits.size {
@@ -190,7 +198,8 @@ mod tests {
             ("(core module (func (result i32)))", "not a valid component"),
         ] {
             let bytes = wat::parse_str(format!("(component {item})")).expect("valid WAT");
-            let binary = Binary::new(Path::new("a.wasm"), bytes, &limits, None).expect("small");
+            let binary =
+                Binary::new(Path::new("a.wasm"), bytes, &limits, None, None).expect("small");
             binary.structure(&limits).expect("well formed");
             let compiled = wasmtime::component::Component::from_binary(&engine, &binary.bytes);
             let reason = format!("{:#}", compiled.map(drop).expect_err("refused"));

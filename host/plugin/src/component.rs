@@ -22,6 +22,7 @@ use crate::error::LoadError;
 use crate::host::Account;
 use crate::limits::{Exceeded, Limit, Limits};
 use crate::loaded::Linked;
+use crate::recent::Identity;
 use crate::script;
 use crate::state::State;
 use crate::structure::Structure;
@@ -55,7 +56,7 @@ pub struct SinkComponent {
     read_back: Option<read_back::GuestIndices>,
     retirement: Option<retirement::GuestIndices>,
     diagnostics: Option<diagnostics::GuestIndices>,
-    digest: String,
+    identity: Arc<Identity>,
     size: u64,
     imports: Vec<String>,
     exports: Vec<String>,
@@ -119,7 +120,11 @@ impl SinkComponent {
         path: &Path,
         pinned: Option<&str>,
     ) -> Result<Self, LoadError> {
-        Self::link(engine, path, Binary::read(path, &engine.limits, pinned)?)
+        Self::link(
+            engine,
+            path,
+            Binary::read(path, &engine.limits, engine.recent_files(), pinned)?,
+        )
     }
 
     /// Like `load_pinned`, for a component in memory. `name` identifies it in errors.
@@ -135,7 +140,7 @@ impl SinkComponent {
         Self::link(
             engine,
             name,
-            Binary::new(name, bytes, &engine.limits, pinned)?,
+            Binary::new(name, bytes, &engine.limits, engine.recent_files(), pinned)?,
         )
     }
 
@@ -148,7 +153,7 @@ impl SinkComponent {
             .count()
             > 0;
         let wit_version = contract::check(path, &structure, engine.capabilities)?;
-        let (digest, size) = (binary.digest.clone(), binary.bytes.len() as u64);
+        let size = binary.bytes.len() as u64;
         let script = is_engine.then(|| binary.detach_script()).transpose()?;
         let shape = |e: wasmtime::Error| LoadError::Shape(clean(&format!("{e:#}"), 1024));
         let link = || {
@@ -178,7 +183,7 @@ impl SinkComponent {
             retirement: retirement.transpose().map_err(shape)?,
             diagnostics: diagnostics.transpose().map_err(shape)?,
             size,
-            digest,
+            identity: binary.identity,
             imports,
             exports,
             wit_version,
@@ -187,7 +192,7 @@ impl SinkComponent {
 
     /// `sha256:` and the SHA-256 of the file in hex.
     pub fn digest(&self) -> &str {
-        &self.digest
+        &self.identity.digest
     }
 
     /// Size of the file in bytes.
@@ -211,12 +216,22 @@ impl SinkComponent {
         self.retirement.is_some()
     }
 
-    /// Calls the component's `describe`, in an instance that is granted nothing.
+    /// Calls the component's `describe`, in an instance that is granted nothing. The result is
+    /// remembered.
     ///
     /// # Errors
     /// [`LoadError::Describe`] if the call traps, times out, returns too large a description or
     /// uses too much memory.
     pub async fn inspect(&self) -> Result<Inspection, LoadError> {
+        let known = &self.identity.inspection;
+        if let Some(inspection) = known.get() {
+            return Ok(inspection.clone());
+        }
+        let inspection = self.describe().await?;
+        Ok(known.get_or_init(|| inspection).clone())
+    }
+
+    async fn describe(&self) -> Result<Inspection, LoadError> {
         let cpu_timeout = if self.script.is_some() {
             DESCRIBE_SCRIPT_CPU
         } else {
@@ -248,7 +263,7 @@ impl SinkComponent {
             netted: described.netted,
             config_schema: described.config_schema,
             wit_version: self.wit_version.clone(),
-            digest: self.digest.clone(),
+            digest: self.digest().to_owned(),
             size: self.size,
             imports: self.imports.clone(),
             exports: self.exports.clone(),
@@ -313,7 +328,7 @@ impl SinkComponent {
 impl std::fmt::Debug for SinkComponent {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("SinkComponent")
-            .field("digest", &self.digest)
+            .field("digest", &self.digest())
             .field("size", &self.size)
             .finish_non_exhaustive()
     }

@@ -10,6 +10,7 @@ use crate::cache::Cache;
 use crate::compile::Compiler;
 use crate::error::LoadError;
 use crate::loaded::{Compilations, LoadedComponents};
+use crate::recent::RecentFiles;
 use crate::registry::CapabilityRegistry;
 use crate::runtime;
 use crate::structure::ComponentLimits;
@@ -118,6 +119,10 @@ impl Engine {
     pub fn with_shared_code(mut self) -> Self {
         self.loaded.get_or_insert_default();
         self
+    }
+
+    pub(crate) fn recent_files(&self) -> Option<&RecentFiles> {
+        self.loaded.as_ref().map(|loaded| &loaded.files)
     }
 
     /// The same engine and cache, with other limits for the components that are loaded with it.

@@ -37,6 +37,7 @@ mod limits;
 mod loaded;
 mod log;
 mod mutex;
+mod recent;
 mod registry;
 mod runtime;
 mod script;

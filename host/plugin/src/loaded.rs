@@ -7,6 +7,7 @@ use wasmtime::component::InstancePre;
 
 use crate::error::LoadError;
 use crate::mutex::lock;
+use crate::recent::RecentFiles;
 use crate::registry::CapabilityRegistry;
 use crate::state::State;
 
@@ -18,7 +19,10 @@ type Key = (String, usize, usize);
 
 /// The components in use. An entry does not keep its component in memory.
 #[derive(Clone, Default)]
-pub(crate) struct LoadedComponents(Arc<Mutex<HashMap<Key, Weak<Linked>>>>);
+pub(crate) struct LoadedComponents {
+    linked: Arc<Mutex<HashMap<Key, Weak<Linked>>>>,
+    pub(crate) files: RecentFiles,
+}
 
 impl LoadedComponents {
     /// Returns the component with this digest, and calls `link` only if it is not in use.
@@ -29,12 +33,12 @@ impl LoadedComponents {
         link: impl FnOnce() -> Result<Linked, LoadError>,
     ) -> Result<Arc<Linked>, LoadError> {
         let key = (digest.to_owned(), offered.as_ptr().addr(), offered.len());
-        if let Some(linked) = lock(&self.0).get(&key).and_then(Weak::upgrade) {
+        if let Some(linked) = lock(&self.linked).get(&key).and_then(Weak::upgrade) {
             return Ok(linked);
         }
         // Link without the lock, because compiling one component must not delay the others.
         let linked = Arc::new(link()?);
-        let mut entries = lock(&self.0);
+        let mut entries = lock(&self.linked);
         entries.retain(|_, entry| entry.strong_count() > 0);
         if let Some(first) = entries.get(&key).and_then(Weak::upgrade) {
             return Ok(first);

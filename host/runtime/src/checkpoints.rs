@@ -12,14 +12,13 @@ use mz_sink_protocol::types::{Envelope, Guarantee};
 use mz_sink_sandbox::Inspection;
 
 use crate::failure::Failure;
-use crate::{load, previous_rows};
+use crate::{config_schema, load, previous_rows};
 
 /// Returns the delivery mode that a component declares. A deployment has it
 /// already. Internal.
 #[doc(hidden)]
 pub fn declared_mode(inspection: &Inspection) -> DeliveryMode {
-    let schema = serde_json::from_str(&inspection.config_schema);
-    DeliveryMode::declared(inspection.guarantee, &schema.unwrap_or_default())
+    DeliveryMode::declared(inspection.guarantee, &config_schema::of(inspection))
 }
 
 /// Returns whether a sink relies on the host's lease, because its target has no compare-and-set.

@@ -30,7 +30,7 @@ use crate::last_failure::FailureFile;
 use crate::materialize::Materialize;
 use crate::sandbox::Sandboxed;
 use crate::state::State;
-use crate::{checkpoints, declared_columns, fetch, load, previous_rows};
+use crate::{checkpoints, config_schema, declared_columns, fetch, load, previous_rows};
 
 /// A sandboxed sink paired with the store of its checkpoint.
 pub type DeployedSink = Checkpointed<Sandboxed, Checkpoints>;
@@ -248,8 +248,7 @@ impl Deployment {
 
     /// Returns whether the sink computes embeddings, and can do so before a repair claims it.
     pub(crate) fn prepares_repairs(&self) -> bool {
-        let schema = serde_json::from_str::<serde_json::Value>(&self.inspection.config_schema);
-        let schema = schema.unwrap_or_default();
+        let schema = config_schema::of(&self.inspection);
         let setting = schema["mz:embeddings"].as_str();
         self.declares("mz:prepares-repairs")
             && setting.is_none_or(|name| self.config.sink[name].get(0).is_some())

@@ -20,6 +20,7 @@ pub mod check;
 pub mod checkpoint_ops;
 pub mod checkpoints;
 mod compiler;
+mod config_schema;
 pub mod dead_letters;
 #[doc(hidden)]
 pub mod declared_columns;

@@ -1,7 +1,9 @@
 //! Loads configurations and components, with the sandbox's engine and limits.
 
+use std::collections::btree_map::{BTreeMap, Entry};
+use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use mz_sink_builtins::Builtin;
 use mz_sink_config::{self as config, ComponentPlace, Config};
@@ -138,9 +140,12 @@ fn load(
     let engine = engine(config, shared)?.with_capabilities(CAPABILITIES);
     let loaded = match Builtin::resolve(path) {
         Some(builtin) => {
-            let bytes = builtin
-                .component()
-                .map_err(|error| Failure::failed("component", error))?;
+            let bytes = if shared.is_some() {
+                unpacked(builtin)
+            } else {
+                builtin.component()
+            };
+            let bytes = bytes.map_err(|error| Failure::failed("component", error))?;
             SinkComponent::from_bytes(&engine, path, bytes, pinned)
         }
         None => SinkComponent::load_pinned(&engine, path, pinned),
@@ -156,6 +161,16 @@ fn load(
             )
         }
         _ => Failure::usage_with(error.code(), error.message()),
+    })
+}
+
+/// Like [`Builtin::component`], but decompresses each sink only once, for a process that loads it many times.
+fn unpacked(builtin: &Builtin) -> io::Result<Vec<u8>> {
+    static UNPACKED: Mutex<BTreeMap<&str, Vec<u8>>> = Mutex::new(BTreeMap::new());
+    let mut unpacked = UNPACKED.lock().unwrap_or_else(PoisonError::into_inner);
+    Ok(match unpacked.entry(builtin.name) {
+        Entry::Occupied(known) => known.get().clone(),
+        Entry::Vacant(new) => new.insert(builtin.component()?).clone(),
     })
 }
 

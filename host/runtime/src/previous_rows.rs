@@ -6,6 +6,7 @@ use mz_sink_protocol::types::{Envelope, Guarantee};
 use mz_sink_sandbox::Inspection;
 use serde_json::Value;
 
+use crate::config_schema;
 use crate::failure::Failure;
 
 /// The schema keyword with which a sink asks for previous rows.
@@ -15,8 +16,7 @@ pub(crate) const PREVIOUS_ROWS: &str = "mz:previous-rows";
 /// value is either `true`, or an object that maps each relevant setting to its required value or to
 /// an array of accepted values.
 pub(crate) fn declares(config: &Config, inspection: &Inspection, keyword: &str) -> bool {
-    let schema = serde_json::from_str::<Value>(&inspection.config_schema);
-    match &schema.unwrap_or_default()[keyword] {
+    match &config_schema::of(inspection)[keyword] {
         Value::Object(settings) => settings.iter().all(|(name, value)| {
             let actual = &config.sink[name];
             actual == value || value.as_array().is_some_and(|any| any.contains(actual))
@@ -32,7 +32,7 @@ pub fn pairs_rows(config: &Config, inspection: &Inspection) -> bool {
 
 /// Returns the name of the sink setting that enables previous rows.
 pub(crate) fn setting(inspection: &Inspection) -> String {
-    let schema: Value = serde_json::from_str(&inspection.config_schema).unwrap_or_default();
+    let schema = config_schema::of(inspection);
     let name = schema[PREVIOUS_ROWS]
         .as_object()
         .and_then(|settings| settings.keys().min());

@@ -1,5 +1,6 @@
 //! Files and folders, as far as they can be trusted: tenants write some of them.
 
+use std::ffi::OsStr;
 use std::fs::{self, Metadata};
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher, Hash};
 use std::io::{ErrorKind, Read as _};
@@ -36,6 +37,8 @@ impl std::fmt::Debug for File {
 /// A folder inside the directory.
 pub(super) struct Folder {
     path: PathBuf,
+    /// `path` without symbolic links.
+    resolved: PathBuf,
     /// Without symbolic links. Nothing outside of it is read: it is the directory, or the folder of a
     /// tenant for the files in there.
     root: PathBuf,
@@ -78,6 +81,7 @@ impl Folder {
         })?;
         Ok(Self {
             path: path.to_owned(),
+            resolved: root.clone(),
             root,
         })
     }
@@ -85,13 +89,16 @@ impl Folder {
     /// A folder that must exist.
     pub fn folder(&self, name: &str) -> Result<Self, ConfigError> {
         let path = self.path.join(name);
-        let is_there = self.resolve(&path)?.is_dir();
-        is_there
-            .then(|| Self {
-                path: path.clone(),
-                root: self.root.clone(),
-            })
-            .ok_or_else(|| refused(&path, "is not a directory; create one"))
+        let resolved = self.resolve(&path)?;
+        if !resolved.is_dir() {
+            return Err(refused(&path, "is not a directory; create one"));
+        }
+        let root = self.root.clone();
+        Ok(Self {
+            path,
+            resolved,
+            root,
+        })
     }
 
     /// A file that may be missing.
@@ -139,7 +146,11 @@ impl Folder {
             };
             match check_name(&name, &path) {
                 Ok(()) => {
-                    let folder = found.map(|root| Self { path, root });
+                    let folder = found.map(|root| Self {
+                        path,
+                        resolved: root.clone(),
+                        root,
+                    });
                     folders.push((name, folder));
                 }
                 Err(error) => problems.push(error),
@@ -170,6 +181,15 @@ impl Folder {
     /// The path without symbolic links, which must be inside `root`. Kubernetes mounts a ConfigMap as
     /// such links.
     fn resolve(&self, path: &Path) -> Result<PathBuf, ConfigError> {
+        let entry = name_in(&self.path, path).map(|name| self.resolved.join(name));
+        let is_no_link = |entry: &PathBuf| {
+            entry
+                .symlink_metadata()
+                .is_ok_and(|about| !about.is_symlink())
+        };
+        if let Some(entry) = entry.filter(is_no_link) {
+            return Ok(entry);
+        }
         match fs::canonicalize(path) {
             Ok(found) if found.starts_with(&self.root) => Ok(found),
             Err(error) if !path.is_symlink() => {
@@ -215,8 +235,18 @@ impl Folder {
     }
 }
 
+/// The name of `path`, if that is directly in `folder`. Unless such an entry is a link, it need not be
+/// resolved, which takes a system call for each component of the path.
+fn name_in<'a>(folder: &Path, path: &'a Path) -> Option<&'a OsStr> {
+    path.file_name().filter(|_| path.parent() == Some(folder))
+}
+
 /// The metadata of `path`, if that is a regular file in `folder`.
 pub(super) fn file_inside(folder: &Path, path: &Path) -> Option<Metadata> {
+    let entry = name_in(folder, path).and_then(|_| path.symlink_metadata().ok());
+    if let Some(file) = entry.filter(Metadata::is_file) {
+        return Some(file);
+    }
     let root = fs::canonicalize(folder).ok()?;
     // If `../other/../own/a.wasm` worked, it would reveal that `other` exists.
     for part in path.ancestors().take_while(|part| *part != folder) {

@@ -31,7 +31,7 @@ pub(crate) const HOLDER_EXTENSION: &str = "holder";
 pub(crate) const SERVED: &str = "last.failure";
 
 pub(crate) fn path(config: &Config) -> PathBuf {
-    let home = Home::read(config);
+    let home = Home::without_records(config);
     if home.is_served {
         return home.folder.join(SERVED);
     }

@@ -44,6 +44,14 @@ pub(super) struct Home<'a> {
 
 impl<'a> Home<'a> {
     pub(super) fn read(config: &'a Config) -> Self {
+        let mut home = Self::without_records(config);
+        home.records = Record::all_in(&home.folder);
+        (home.records).retain(|record| record.owner.is_some() && record.sink_id == config.sink_id);
+        home
+    }
+
+    /// Locates the folder without reading it.
+    pub(super) fn without_records(config: &'a Config) -> Self {
         let root = config
             .provenance
             .state_directory
@@ -59,14 +67,12 @@ impl<'a> Home<'a> {
         let is_served = served.is_some();
         // The `.sink` suffix keeps the sink ids `.` and `..` from escaping the state directory.
         let folder = served.unwrap_or_else(|| root.join(format!("{}.sink", config.sink_id)));
-        let mut records = Record::all_in(&folder);
-        records.retain(|record| record.owner.is_some() && record.sink_id == config.sink_id);
         Self {
             config,
             root,
             folder,
             is_served,
-            records,
+            records: Vec::new(),
         }
     }
 

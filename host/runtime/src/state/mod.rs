@@ -133,7 +133,7 @@ pub(crate) fn resolutions(config: &Config) -> Vec<Resolution> {
 
 /// Returns the path of the file that a `run --once` of this sink locks.
 pub(crate) fn once_file(config: &Config) -> PathBuf {
-    let home = Home::read(config);
+    let home = Home::without_records(config);
     let beside = home
         .checkpoint_file()
         .map(|checkpoint| checkpoint.with_added_extension("once"));

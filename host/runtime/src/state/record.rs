@@ -162,7 +162,7 @@ fn local_copy(file: &Path, folder: &Path, sink_id: &str) -> Option<PathBuf> {
         .into_iter()
         .chain(in_root)
         .map(|folder| folder.join(name));
-    copies.find(|copy| copy.exists() && absolute(copy) != absolute(file))
+    copies.find(|copy| copy != file && copy.exists() && absolute(copy) != absolute(file))
 }
 
 /// Returns the extension of a file named `SINK_ID-DIGEST.EXTENSION`, as older releases name their
@@ -183,6 +183,9 @@ pub(super) fn files(folder: &Path) -> impl Iterator<Item = PathBuf> + use<> {
 /// Creates a temporary file in `folder`, creating the folder if necessary. Only the current user
 /// can read the file or a new folder.
 pub(super) fn temporary_in(folder: &Path) -> io::Result<tempfile::NamedTempFile> {
+    if let Ok(file) = tempfile::NamedTempFile::new_in(folder) {
+        return Ok(file);
+    }
     fs::DirBuilder::new()
         .recursive(true)
         .mode(0o700)
