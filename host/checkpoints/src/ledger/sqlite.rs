@@ -214,6 +214,19 @@ impl FileLedger {
         }
     }
 
+    /// Returns this ledger if it uses the file at `path`, and otherwise one that does. Opening and closing
+    /// a database creates and deletes two more files. Blocks during an operation. Internal.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn or_at(&self, path: &Path) -> Self {
+        let database = self.database.lock().unwrap_or_else(PoisonError::into_inner);
+        if database.path == path {
+            self.clone()
+        } else {
+            Self::new(path.into())
+        }
+    }
+
     /// Continues with another file. Blocks during an operation.
     pub fn set_path(&self, path: &Path) {
         let mut database = self.database.lock().unwrap_or_else(PoisonError::into_inner);

@@ -40,7 +40,12 @@ impl State {
         let (home, sink) = (Home::read(&self.config), self.selected().facts.sink.clone());
         let mut facts = Facts::local(&self.config, &home, sink);
         facts
-            .complete(&self.config, &home, self.database(), opening)
+            .complete(
+                &self.config,
+                &home,
+                (&self.ledger_file, self.database()),
+                opening,
+            )
             .await?;
         // Detect a checkpoint import. An import calls this method twice, first with no checkpoint
         // and then with the imported one, so the previous call found the checkpoint missing.

@@ -187,7 +187,7 @@ impl Facts {
         &mut self,
         config: &Config,
         home: &Home<'_>,
-        database: Option<PostgresLedger>,
+        (ledger, database): (&FileLedger, Option<PostgresLedger>),
         opening: Opening<'_>,
     ) -> Result<(), SessionError> {
         let claimed = opening.stored.map(Claimed::of);
@@ -201,7 +201,7 @@ impl Facts {
             && !self.records.iter().any(has_identity)
         {
             for record in [home.legacy(false)].into_iter().chain(home.candidates()) {
-                let manifest = manifest_in(record.ledger.as_ref(), owner).await?;
+                let manifest = manifest_in(ledger, record.ledger.as_ref(), owner).await?;
                 if manifest.is_some_and(|manifest| manifest.belongs_to(Some(tag))) {
                     self.tagged.push(record);
                 }
@@ -222,7 +222,7 @@ impl Facts {
                     && home.is_legacy_ledger_of_other_sink(&path);
                 for file in record::files(path.parent().unwrap_or(&path)) {
                     if let Some(partition) = Partition::of_file(&file, &path) {
-                        let manifest = manifest_in(Some(&file), owner).await?;
+                        let manifest = manifest_in(ledger, Some(&file), owner).await?;
                         self.ledgers
                             .extend(manifest.map(|manifest| (partition, manifest)));
                     }
@@ -230,8 +230,12 @@ impl Facts {
             }
             (None, _) if owner.is_none() => {
                 let beside = home.ledger_beside_checkpoint().filter(|file| file.exists());
-                let manifest =
-                    manifest_in(beside.as_ref().or(self.legacy.ledger.as_ref()), owner).await?;
+                let manifest = manifest_in(
+                    ledger,
+                    beside.as_ref().or(self.legacy.ledger.as_ref()),
+                    owner,
+                )
+                .await?;
                 self.default_stamp = manifest.and_then(|manifest| manifest.stamp);
             }
             (None, _) => {}
@@ -283,12 +287,13 @@ fn readable<T: Default>(
 }
 
 async fn manifest_in(
+    presumed: &FileLedger,
     path: Option<&PathBuf>,
     owner: Option<Owner>,
 ) -> Result<Option<Manifest>, SessionError> {
     let Some(path) = path.filter(|path| path.is_file()) else {
         return Ok(None);
     };
-    let stored = FileLedger::new(path.clone()).load().await;
+    let stored = presumed.or_at(path).load().await;
     Ok(readable(stored, owner)?.and_then(|stored| Manifest::parse(&stored.json).ok()))
 }
