@@ -6,15 +6,30 @@
 //! | How does this sink take its rows? | [`DeliveryMode`] |
 //! | Must the sink get this row? | [`DeliveryMode::judge`] |
 //! | In which order? | [`DeliveryMode::rank`], with [`Cohorts`] |
+//! | How many rows go into the next piece? | [`PieceSize`] |
 //! | What does the ledger record after a piece? | [`PieceOutcome::state`] |
+//! | Which rows does a retry get, and is a rejection final? | [`Settled`] |
 
+mod order;
+mod piece_size;
+mod settled;
 #[cfg(test)]
 mod tests;
+mod verdicts;
 
 use serde_json::Value;
 
+use crate::batch::SinkError;
 use crate::ledger::{Entries, State, Version};
 use crate::types::{Guarantee, Op, Timestamp};
+pub use order::{Order, OrderBuilder, Selection};
+pub use piece_size::{PieceSize, Traffic};
+pub use settled::{BatchKey, Settled};
+pub use verdicts::Verdicts;
+
+/// The SDKs' error codes for HTTP status 409. Only such a row lets later ones go first. After any
+/// other failure, such as an outage, they may depend on it.
+const CONFLICT: [&str; 2] = ["http-409", "status-409"];
 
 /// The dead-letter category with which a leased sink sets a row aside until the target has a record
 /// for it.
@@ -272,6 +287,19 @@ pub enum PieceOutcome {
 }
 
 impl PieceOutcome {
+    /// Classifies the result of a piece. `only_op` is the operation of its row, if it has only one.
+    pub fn of(sent: &Result<(), SinkError>, only_op: Option<Op>, was_refused: bool) -> Self {
+        match (sent, only_op) {
+            (Ok(()), _) => Self::Delivered,
+            _ if was_refused => Self::Throttled,
+            (Err(SinkError::Permanent(_)), Some(Op::Put)) => Self::PutRefused,
+            (Err(SinkError::Retryable(failure)), Some(_)) if CONFLICT.contains(&&*failure.code) => {
+                Self::RowFailed
+            }
+            _ => Self::Failed,
+        }
+    }
+
     /// Returns the ledger's entry for a row that was `sent` in the piece, if it gets one. `is_own`
     /// says whether the sink could delete the key before this piece. A row that has not reached the
     /// target does not give it that right.

@@ -69,6 +69,7 @@
 //!
 //! - [`checkpoint`]: the checkpoint's format
 //! - `owner`: the owner of a checkpoint and its state
+//! - `renewal`: the marks that renew and release a lease
 //! - `admission`: whether a writer may continue from a checkpoint
 //! - [`evolution`]: handles changed views, columns and settings
 //! - `recovery`: whether a view resumes, resyncs, takes a snapshot or stops
@@ -124,6 +125,8 @@ pub mod planted;
 #[doc(hidden)]
 pub mod recovery;
 pub mod release;
+#[doc(hidden)]
+pub mod renewal;
 pub mod retry;
 pub mod scan;
 pub mod server_error;

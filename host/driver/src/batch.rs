@@ -8,7 +8,7 @@ use std::task::{Context, Poll, Waker, ready};
 use mz_sink_protocol::batch::{Access, BatchInfo, BatchRows, Failure, PullError, SinkError};
 use mz_sink_protocol::chunk::Chunk;
 use mz_sink_protocol::dead_letter::{KEY_VIOLATION, Refused};
-use mz_sink_protocol::delivery::DeliveryMode;
+use mz_sink_protocol::delivery::{BatchKey, DeliveryMode, PieceSize, Settled};
 use mz_sink_protocol::netting;
 use mz_sink_protocol::pairing;
 use mz_sink_protocol::release::{STREAMED, Segment};
@@ -19,21 +19,16 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 use crate::dead_letter::DeadLetters;
 use crate::disk::blocking;
 use crate::ledger::Tee;
-use crate::piece_size::PieceSize;
 use crate::progress::Progress;
+use crate::sink::Meter;
 use crate::spill::Spill;
-pub(crate) use acknowledged::Acknowledged;
-use acknowledged::BatchKey;
 use attempt::Attempt;
 pub(crate) use attempt::PulledChunks;
-pub(crate) use order::Order;
 pub(crate) use part::select;
 use part::{Part, Placed, concat, load};
 use streamed::{RowRequests, Streamed};
 
-mod acknowledged;
 mod attempt;
-mod order;
 mod paired;
 mod part;
 mod streamed;
@@ -46,50 +41,33 @@ pub(crate) struct Prepare {
     pub(crate) spill: Spill,
     pub(crate) requests: RowRequests,
     pub(crate) dead_letters: Arc<dyn DeadLetters>,
-    pub(crate) acknowledged: Acknowledged,
+    pub(crate) settled: Arc<Mutex<Settled>>,
     /// The `buffer.memory` setting, in bytes.
     pub(crate) memory: usize,
     /// Whether the sink gets [previous rows](pairing).
     pub(crate) pairs_rows: bool,
     pub(crate) mode: DeliveryMode,
     pub(crate) envelope: Envelope,
+    pub(crate) meter: Option<Meter>,
     pub(crate) piece_size: Arc<Mutex<PieceSize>>,
     pub(crate) progress: Arc<Progress>,
 }
 
 impl Prepare {
-    pub(crate) fn batch(&self, write: &Write) -> Result<BatchReader, SinkError> {
+    /// Returns the rows of `write`. With `net`, those are only the last change of each key.
+    pub(crate) fn batch(&self, write: &Write, net: bool) -> Result<BatchReader, SinkError> {
         let (mut parts, segments) = self
             .parts(&write.views, &write.segments, &write.info.snapshot_of)
             .map_err(lost)?;
-        if write.net {
+        if net {
             parts = self.net(write).map_err(lost)?;
         }
-        let mut streamed = 0;
-        let place = |part: Part| {
-            let streamed_first = part.is_streamed().then_some(streamed);
-            streamed += streamed_first.map_or(0, |_| part.rows() as u64);
-            Placed::new(part, streamed_first)
-        };
-        let mut reader = BatchReader {
-            info: write.info.clone(),
-            snapshot_of: write.info.snapshot_of.clone(),
-            key: BatchKey::new(write, &segments),
-            is_tracked: false,
-            attempt: Attempt::default(),
-            parts: parts.into_iter().map(place).collect(),
-            is_netted: write.net,
-            position: 0,
-            resync_of: Vec::new(),
-            resync_origin: None,
-            tee: None,
-            pulls: Loaded::default(),
-            rejects: Loaded::default(),
-            views: self.sink_views(&write.views),
-            prepare: self.clone(),
-        };
-        reader.reorder();
-        Ok(reader)
+        let views = self.sink_views(&write.views);
+        Ok(BatchReader {
+            key: BatchKey::new(&write.info, net, &segments),
+            is_netted: net,
+            ..BatchReader::new(self, write.info.clone(), views, parts)
+        })
     }
 
     /// Splits `segments` into parts. Also returns the segments with their row counts as the sink
@@ -166,7 +144,7 @@ impl Prepare {
             .parts(&dead.views, &dead.segments, &[])
             .map_err(io::Error::other)?;
         let views = self.sink_views(&dead.views);
-        let (settled, mut positions) = (self.acknowledged.of(&segments), 0..);
+        let (settled, mut positions) = (self.settled().positions_in(&segments), 0..);
         for part in &parts {
             let chunk = load(part, &self.spill).map_err(io::Error::other)?;
             let view = &views[chunk.view as usize];
@@ -228,8 +206,6 @@ pub struct BatchReader {
     /// snapshot as ordinary changes.
     snapshot_of: Vec<u32>,
     key: BatchKey,
-    /// Whether the rows that are settled through this reader count for later attempts.
-    is_tracked: bool,
     attempt: Attempt,
     parts: Vec<Placed>,
     /// Whether the batch was reduced to the last change of each key.
@@ -249,6 +225,33 @@ pub struct BatchReader {
 }
 
 impl BatchReader {
+    fn new(prepare: &Prepare, info: BatchInfo, views: Arc<[View]>, parts: Vec<Part>) -> Self {
+        let mut streamed = 0;
+        let place = |part: Part| {
+            let streamed_first = part.is_streamed().then_some(streamed);
+            streamed += streamed_first.map_or(0, |_| part.rows() as u64);
+            Placed::new(part, streamed_first)
+        };
+        let mut reader = Self {
+            snapshot_of: info.snapshot_of.clone(),
+            info,
+            key: BatchKey::default(),
+            attempt: Attempt::default(),
+            parts: parts.into_iter().map(place).collect(),
+            is_netted: false,
+            position: 0,
+            resync_of: Vec::new(),
+            resync_origin: None,
+            tee: None,
+            pulls: Loaded::default(),
+            rejects: Loaded::default(),
+            views,
+            prepare: prepare.clone(),
+        };
+        reader.reorder();
+        reader
+    }
+
     /// Moves the read position to the first row of `view`.
     pub(crate) fn seek_view(&mut self, view: u32) {
         let first = self.parts.iter().find(|placed| placed.part.view() >= view);
@@ -444,7 +447,10 @@ impl BatchRows for BatchReader {
     }
 
     fn acknowledge(&mut self, rows: Range<u64>) {
-        self.settle(rows, Acknowledged::delivered);
+        // A rollback also loses the rows that a transactional sink has acknowledged.
+        if self.prepare.mode != DeliveryMode::Transactional {
+            self.settle(rows, Settled::insert);
+        }
     }
 
     fn seek(&mut self, row: u64) -> Result<(), PullError> {
@@ -468,6 +474,9 @@ impl BatchRows for BatchReader {
         message: &str,
         server_message: Option<&str>,
     ) -> Result<u64, PullError> {
+        if self.hold_rejection(row, category) {
+            return Ok(0);
+        }
         self.block_until_ready(Access::Reject(row));
         if let Some((chunk, rows)) = self.load(Access::Reject(row))?
             && let Some(view) = self.views.get(chunk.view as usize)
@@ -481,7 +490,7 @@ impl BatchRows for BatchReader {
                 .map_err(|e| {
                     PullError::NotKept(format!("the dead-letter log cannot be written: {e}"))
                 })?;
-            self.settle(row..row + 1, Acknowledged::insert);
+            self.settle(row..row + 1, Settled::insert);
             return Ok(bytes);
         }
         Err(PullError::Limit(format!(

@@ -15,12 +15,12 @@ use std::time::Duration;
 
 use mz_sink_protocol::batch::{BatchRows, SinkError};
 use mz_sink_protocol::other_rows::Occupancy;
+use mz_sink_protocol::renewal::epoch_of;
 use mz_sink_protocol::types::{Frontier, View};
 
 use crate::checkpoint_store::CheckpointStore;
-use crate::claim::{Claim, LeaseTerms, Observer, boxed, epoch_of};
-use crate::piece_size::Meter;
-use crate::sink::{Fence, Page, ReadBack, Retire, Sink};
+use crate::claim::{Claim, LeaseTerms, Observer, boxed};
+use crate::sink::{Fence, Meter, Page, ReadBack, Retire, Sink};
 use crate::state::SinkState;
 
 /// Who stores the checkpoint of a sink. `C` is the host's checkpoint store.

@@ -11,7 +11,6 @@
 //! Every commit shows a standby that the holder is alive, so only a long call or wait renews a claim.
 
 mod lease;
-mod stored;
 mod take;
 mod watch;
 
@@ -20,14 +19,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mz_sink_protocol::batch::{BatchInfo, SinkError};
+use mz_sink_protocol::delivery::Traffic;
+use mz_sink_protocol::renewal::StoredText;
 use tokio::time::Instant;
 
-use crate::piece_size::{Meter, Traffic};
-use crate::sink::Sink;
+use crate::sink::{Meter, Sink};
 use crate::state::{HolderLock, SinkState};
 pub use lease::LeaseTerms;
-use stored::StoredText;
-pub(crate) use stored::epoch_of;
 pub(crate) use take::{encode, take};
 pub(crate) use watch::Observer;
 

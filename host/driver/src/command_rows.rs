@@ -9,6 +9,7 @@ use mz_sink_protocol::admission::Admission;
 use mz_sink_protocol::batch::BatchInfo;
 use mz_sink_protocol::chunk::Chunk;
 use mz_sink_protocol::dead_letter::Refused;
+use mz_sink_protocol::delivery::Settled;
 use mz_sink_protocol::keys::idempotency_key;
 use mz_sink_protocol::release::{Segment, SegmentId};
 use mz_sink_protocol::session::{SessionConfig, Write};
@@ -16,11 +17,10 @@ use mz_sink_protocol::types::{Envelope, Guarantee, Op, View};
 use mz_sink_replay::Refusal;
 use mz_sink_replay::events::EventKind;
 
-use crate::batch::{Acknowledged, Prepare};
+use crate::batch::Prepare;
 use crate::dead_letter::DeadLetters;
 use crate::delivery::RowOrigin;
 use crate::mutex::lock;
-use crate::piece_size::PieceSize;
 use crate::sink::Sink;
 use crate::spill::{Spill, SpillStore};
 use crate::writer::{WriteError, Writer};
@@ -32,7 +32,7 @@ pub(crate) struct Rows {
     views: Arc<[View]>,
     guarantee: Guarantee,
     resync_of: Vec<u32>,
-    acknowledged: Acknowledged,
+    settled: Arc<Mutex<Settled>>,
     pub(crate) refusals: Refusals,
 }
 
@@ -59,7 +59,7 @@ impl Rows {
             views: [].into(),
             guarantee: Guarantee::Transactional,
             resync_of: Vec::new(),
-            acknowledged: Acknowledged::default(),
+            settled: Arc::default(),
             refusals: Refusals {
                 sink_id: String::new(),
                 envelope: Envelope::Upsert,
@@ -118,13 +118,14 @@ impl Rows {
             spill: Spill::new(Arc::new(NoSpill)),
             requests: tokio::sync::mpsc::unbounded_channel().0,
             dead_letters: Arc::new(self.refusals.clone()),
-            acknowledged: self.acknowledged.clone(),
+            settled: self.settled.clone(),
             memory: usize::MAX,
             // The chunks have their previous rows already.
             pairs_rows: false,
             mode: writer.mode(self.guarantee),
             envelope: self.refusals.envelope,
-            piece_size: Arc::new(Mutex::new(PieceSize::new(writer.meter()))),
+            meter: writer.meter(),
+            piece_size: Arc::default(),
             progress: Arc::default(),
         };
         let resync_of = &self.resync_of;
@@ -148,7 +149,7 @@ impl Rows {
         }
         let chunks = self.chunks.iter();
         let rows = chunks.flat_map(|chunk| (0..chunk.rows()).map(move |row| (chunk, row)));
-        let settled = self.acknowledged.settled();
+        let settled = lock(&self.settled).positions();
         (rows.zip(0..))
             .filter(|(_, position)| settled.contains(position))
             .map(|((chunk, row), _)| {

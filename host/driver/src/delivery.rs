@@ -13,26 +13,23 @@ mod choose;
 mod fence;
 
 use std::future::poll_fn;
+use std::ops::Range;
 use std::sync::Arc;
 
 use mz_sink_protocol::batch::{Access, BatchRows, SinkError};
 use mz_sink_protocol::chunk::Chunk;
-use mz_sink_protocol::delivery::PieceOutcome;
+use mz_sink_protocol::delivery::{PieceOutcome, Settled};
 use mz_sink_protocol::ledger::{Plan, Report};
 use mz_sink_protocol::release::CHUNK_BYTES;
 use mz_sink_protocol::session::{SessionError, Write};
-use mz_sink_protocol::types::Op;
 use tokio::sync::oneshot;
 use tracing::Instrument as _;
 
 use crate::batch::{BatchReader, Prepare, lost};
 use crate::ledger::{Error, Follower, Ledger};
+use crate::mutex::lock;
 use crate::sink::{Fence, Sink};
 use crate::writer::WriteError;
-
-/// The SDKs' error codes for HTTP status 409. Only such a row lets later ones go first. After any
-/// other failure, such as an outage, they may depend on it.
-const CONFLICT: [&str; 2] = ["http-409", "status-409"];
 
 /// Where the rows of a write come from.
 #[derive(Clone, Copy)]
@@ -119,56 +116,95 @@ impl<S: Sink> Delivery<'_, S> {
             .is_some_and(|ledger| ledger.continues_load());
         let snapshot_of = rows.info().snapshot_of.clone();
         let must_clear = !(snapshot_of.is_empty() || is_continued || prepare.mode.shares_target());
-        if must_clear && !prepare.acknowledged.has_cleared() {
+        if must_clear && !prepare.settled().has_cleared {
             if let Some(ledger) = self.piece_ledger() {
                 ledger.mark(views, &[], rows.progress()).await?;
             }
             // An empty snapshot clears the target, and the rows follow as ordinary changes.
-            self.send_piece(rows.piece(Vec::new(), snapshot_of)).await?;
-            prepare.acknowledged.set_cleared();
+            self.call(rows.piece(Vec::new(), snapshot_of)).await?;
+            prepare.settled().has_cleared = true;
         }
         if let Some(ledger) = self.piece_ledger() {
             ledger.begin_load();
         }
-        let deletes = rows.visible_before(prepare.acknowledged.leading_deletes());
         loop {
-            let mut max_rows = prepare.piece_size().begin();
+            self.send_round(rows).await?;
+            if !prepare.settled().next_round() {
+                return Ok(());
+            }
+            rows.hide_settled();
+            rows.rewind();
+        }
+    }
+
+    /// Sends all visible `rows`, one piece after another.
+    async fn send_round(&mut self, rows: &mut BatchReader) -> Result<(), Error> {
+        let prepare = self.prepare;
+        let deletes = rows.visible_before(prepare.settled().leading_deletes);
+        loop {
+            let mut max_rows = prepare.piece_size().begin(prepare.traffic());
             // Deletes that cost nothing, as for a sink that never deletes, say nothing about its puts.
             if rows.position < deletes && prepare.piece_size().was_free() {
                 max_rows = max_rows.min(deletes - rows.position);
             }
-            let (positions, chunks) = rows.take(max_rows).await.map_err(lost)?;
-            // A batch without pieces is marked too, because that stores the tag of its checkpoint.
-            let is_marked = positions.start == 0 || !chunks.is_empty();
-            let mut marks = None;
-            if let Some(ledger) = self.piece_ledger().filter(|_| is_marked) {
-                marks = Some(ledger.mark(views, &chunks, rows.progress()).await?);
-            }
+            let (Range { start, end }, chunks) = rows.take(max_rows).await.map_err(lost)?;
             if chunks.is_empty() {
+                // A batch without pieces is marked too, because that stores the tag of its checkpoint.
+                let views = &self.write.views;
+                if let Some(ledger) = self.piece_ledger().filter(|_| start == 0) {
+                    ledger.mark(views, &[], rows.progress()).await?;
+                }
                 return Ok(());
             }
-            let sent = self
-                .send_piece(rows.piece(chunks.clone(), Vec::new()))
-                .await;
-            let outcome = outcome(&sent, &chunks, prepare.piece_size().was_refused());
-            if let Some((ledger, marks)) = self.piece_ledger().zip(marks) {
-                match ledger.settle(marks, outcome).await {
-                    // The sink's error comes first, because it may have ended the sink's instance.
-                    Err(error) if sent.is_err() => ledger.abandon_progress(&error),
-                    settled => settled?,
-                }
-            }
-            sent?;
-            rows.acknowledge(positions.clone());
+            self.send_piece(rows, start..end, chunks).await?;
             let mut size = prepare.piece_size();
-            size.delivered(positions.end - positions.start);
-            if positions.start < deletes && positions.end >= deletes && size.was_free() {
+            size.delivered(end - start, prepare.traffic());
+            if start < deletes && end >= deletes && size.was_free() {
                 size.forget_free_rows();
             }
         }
     }
 
-    async fn send_piece(&mut self, piece: BatchReader) -> Result<(), SinkError> {
+    /// Marks, sends and confirms the `chunks` at `positions` of `rows`.
+    async fn send_piece(
+        &mut self,
+        rows: &BatchReader,
+        positions: Range<u64>,
+        chunks: Vec<Arc<Chunk>>,
+    ) -> Result<(), Error> {
+        let (prepare, views) = (self.prepare, &self.write.views);
+        let mut marks = None;
+        if let Some(ledger) = self.piece_ledger() {
+            marks = Some(ledger.mark(views, &chunks, rows.progress()).await?);
+        }
+        let mut piece = rows.piece(chunks.clone(), Vec::new());
+        let holds = prepare.settled().holds_rejections();
+        let held = holds.then(|| piece.hold_rejections());
+        let sent = self.call(piece).await;
+        let held = held.map(|held| lock(&held).clone()).unwrap_or_default();
+        let only_op = (positions.end - positions.start == 1).then(|| chunks[0].op(0));
+        let was_refused = prepare.piece_size().was_refused(prepare.traffic());
+        let outcome = PieceOutcome::of(&sent, only_op, was_refused);
+        if let Some((ledger, marks)) = self.piece_ledger().zip(marks) {
+            let held = ledger.keys_at(views, &chunks, &held);
+            match ledger.settle(marks, outcome, &held).await {
+                // The sink's error comes first, because it may have ended the sink's instance.
+                Err(error) if sent.is_err() => ledger.abandon_progress(&error),
+                settled => settled?,
+            }
+        }
+        if holds && outcome == PieceOutcome::RowFailed {
+            rows.settle(positions.clone(), Settled::hold);
+        }
+        sent?;
+        for row in held.into_iter().map(|row| positions.start + row) {
+            rows.settle(row..row + 1, Settled::hold);
+        }
+        rows.settle(positions, Settled::insert);
+        Ok(())
+    }
+
+    async fn call(&mut self, piece: BatchReader) -> Result<(), SinkError> {
         let (expected, next) = (self.write.expected.clone(), self.write.next.clone());
         self.sink.write_piece(Box::new(piece), expected, next).await
     }
@@ -227,20 +263,4 @@ async fn follow(
         }
     };
     tokio::join!(biased; consume, record).0
-}
-
-fn outcome(sent: &Result<(), SinkError>, chunks: &[Arc<Chunk>], was_refused: bool) -> PieceOutcome {
-    let only_op = match chunks {
-        [chunk] if chunk.rows() == 1 => Some(chunk.op(0)),
-        _ => None,
-    };
-    match (sent, only_op) {
-        (Ok(()), _) => PieceOutcome::Delivered,
-        _ if was_refused => PieceOutcome::Throttled,
-        (Err(SinkError::Permanent(_)), Some(Op::Put)) => PieceOutcome::PutRefused,
-        (Err(SinkError::Retryable(failure)), Some(_)) if CONFLICT.contains(&&*failure.code) => {
-            PieceOutcome::RowFailed
-        }
-        _ => PieceOutcome::Failed,
-    }
 }

@@ -33,7 +33,6 @@ mod names;
 mod open;
 #[doc(hidden)]
 pub mod other_rows;
-mod piece_size;
 mod progress;
 mod replay;
 mod retire;
@@ -71,11 +70,11 @@ pub use holds::{HistoryHolds, HoldLease};
 pub use live::tail_within;
 pub use live::{LiveFailure, tail};
 #[doc(hidden)]
+pub use mz_sink_protocol::delivery::Traffic;
+#[doc(hidden)]
 pub use names::NameWatch;
 #[doc(hidden)]
 pub use open::open_keeping_keys;
-#[doc(hidden)]
-pub use piece_size::{Meter, Traffic};
 pub use progress::{Distribution, LastError, Progress, Snapshot, SnapshotProgress};
 #[doc(hidden)]
 pub use progress::{SinkEvent, Staleness, StoppedSource, clock_skew};
@@ -88,7 +87,7 @@ pub use run::Options;
 pub use run::{Services, run_spec};
 pub use shared_catalog::SharedCatalog;
 #[doc(hidden)]
-pub use sink::Fence;
+pub use sink::{Fence, Meter};
 pub use sink::{Page, ReadBack, Retire, Sink, open_to_write};
 pub use source::{BlockEnd, RowBlock, Source};
 pub use spill::{SpillFiles, SpillStore};

@@ -16,11 +16,10 @@ use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
-use crate::batch::{Acknowledged, Prepare};
+use crate::batch::Prepare;
 use crate::dead_letter::{Counted, DeadLetters};
 use crate::disk::Disk;
 use crate::ledger::Ledger;
-use crate::piece_size::PieceSize;
 use crate::progress::Progress;
 use crate::sink::Sink;
 use crate::sink_task::{self, SinkTask};
@@ -133,12 +132,13 @@ impl<B: RowBlock> Run<B> {
         let prepare = Prepare {
             requests,
             spill: Spill::new(options.spill),
-            acknowledged: Acknowledged::new(config.guarantee),
+            settled: Arc::default(),
             memory: config.memory_bytes,
             pairs_rows: spec.declares(Keyword::PreviousRows),
             envelope: config.envelope,
             mode,
-            piece_size: Arc::new(Mutex::new(PieceSize::new(sink.meter()))),
+            meter: sink.meter(),
+            piece_size: Arc::default(),
             progress: progress.clone(),
             dead_letters: Arc::new(Counted {
                 kept_by: options.dead_letters,

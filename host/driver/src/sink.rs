@@ -4,13 +4,15 @@ use std::future::Future;
 use std::sync::Arc;
 
 use mz_sink_protocol::batch::{BatchRows, SinkError};
-use mz_sink_protocol::delivery::DeliveryMode;
+use mz_sink_protocol::delivery::{DeliveryMode, Traffic};
 use mz_sink_protocol::other_rows::Occupancy;
 use mz_sink_protocol::types::{Frontier, View};
 
 use crate::claim::Gate;
-use crate::piece_size::Meter;
 use crate::state::SinkState;
+
+/// Reads the current [`Traffic`] of a sink.
+pub type Meter = Arc<dyn Fn() -> Traffic + Send + Sync>;
 
 /// What keeps a replaced worker from writing. Internal.
 #[doc(hidden)]

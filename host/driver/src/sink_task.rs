@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use mz_sink_protocol::batch::{BatchInfo, SinkError};
 use mz_sink_protocol::checkpoint::Checkpoint;
+use mz_sink_protocol::delivery::Settled;
 use mz_sink_protocol::evolution::SchemaPolicy;
 use mz_sink_protocol::ledger::Report;
 use mz_sink_protocol::owner::Origin;
@@ -160,9 +161,8 @@ async fn open(
 /// settling rows that a retry skips.
 fn end_attempt(prepare: &Prepare, written: &Result<(), WriteError>) -> bool {
     prepare.progress.set_pulled(None);
-    let acknowledged = &prepare.acknowledged;
     let Err(error) = written else {
-        acknowledged.reset();
+        *prepare.settled() = Settled::default();
         prepare.progress.set_delivery(None);
         return false;
     };
@@ -171,10 +171,10 @@ fn end_attempt(prepare: &Prepare, written: &Result<(), WriteError>) -> bool {
     if !is_deferred {
         prepare.piece_size().failed();
     }
-    let has_advanced = acknowledged.end_attempt(is_deferred || prepare.mode.tracks_progress());
-    if matches!(error, WriteError::Sink(SinkError::Trapped(_))) {
-        acknowledged.unpin();
-    }
+    let mut settled = prepare.settled();
+    let has_advanced = settled.end_attempt(is_deferred || prepare.mode.tracks_progress());
+    // A new instance of the sink remembers no earlier attempt.
+    settled.is_pinned &= !matches!(error, WriteError::Sink(SinkError::Trapped(_)));
     has_advanced && prepare.progress.delivery().is_some()
 }
 

@@ -20,18 +20,17 @@ use mz_sink_protocol::evolution::SchemaPolicy;
 use mz_sink_protocol::ledger::{self, BucketSums, Report, Status, SumRequest};
 use mz_sink_protocol::other_rows::Objection;
 use mz_sink_protocol::owner::{Claim, Claimed, Origin, Owner};
+use mz_sink_protocol::renewal::epoch_of;
 use mz_sink_protocol::session::{SessionConfig, SessionError, Write};
 use mz_sink_protocol::types::{Envelope, Frontier, Guarantee, View};
 use tracing::field::display;
 
 use crate::batch::Prepare;
-use crate::claim::epoch_of;
 use crate::delivery::{Delivery, RowOrigin};
 use crate::disk::blocking;
 use crate::ledger::Ledger;
 use crate::other_rows::objections;
-use crate::piece_size::Meter;
-use crate::sink::{Fence, Page, ReadBack, Retire, Sink};
+use crate::sink::{Fence, Meter, Page, ReadBack, Retire, Sink};
 use crate::state::{Identity, Intent, Opening, SinkState};
 
 /// The maximum number of attempts in [`Writer::find_state`]. An attempt can fail if a running

@@ -1,18 +1,24 @@
-//! Adapts a batch to one attempt at writing it: hides the settled rows, cuts the rest into pieces,
-//! and reports the progress.
+//! Adapts a batch to one attempt at writing it: sorts the rows, hides the settled ones, cuts the rest
+//! into pieces, and reports the progress.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::future::poll_fn;
 use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use mz_sink_protocol::batch::{Access, BatchInfo, BatchRows, PullError};
 use mz_sink_protocol::chunk::Chunk;
+use mz_sink_protocol::delivery::{
+    AWAITS_RECORD, Order, OrderBuilder, PieceSize, Rank, Selection, Settled, Traffic,
+};
 use mz_sink_protocol::release::CHUNK_BYTES;
+use mz_sink_protocol::types::{Op, Timestamp};
 
-use super::{Acknowledged, BatchReader, Loaded, Part, Placed, Prepare};
+use super::{BatchReader, Loaded, Part, Placed, Prepare, load};
 use crate::mutex::lock;
-use crate::piece_size::PieceSize;
+
+/// The positions in a piece of the rows whose rejection is not final.
+pub(crate) type HeldRows = Arc<Mutex<BTreeSet<u64>>>;
 
 type Chunks = VecDeque<(u64, Arc<Chunk>)>;
 
@@ -29,6 +35,11 @@ pub(crate) struct PulledChunks {
 /// The state of an attempt that keeps its progress.
 #[derive(Default)]
 pub(super) struct Attempt {
+    /// Whether the rows that are settled through this reader count for later attempts.
+    is_tracked: bool,
+    /// The parts before any rows were hidden.
+    whole: Option<Vec<Placed>>,
+    held: Option<HeldRows>,
     /// The number of rows in the batch, including those that need not be sent. Zero unless the
     /// attempt keeps its progress.
     total: u64,
@@ -47,21 +58,56 @@ impl BatchReader {
     pub(crate) fn begin_attempt(&mut self, compared: Option<u64>) {
         // A leased sink's batch is sorted as a whole, so its rows move when it grows.
         let may_grow = !self.prepare.mode.is_leased();
-        (self.prepare.acknowledged).begin(&self.key, self.info.rows, may_grow);
-        self.is_tracked = true;
+        (self.prepare.settled()).begin(&self.key, self.info.rows, may_grow);
+        self.attempt.is_tracked = true;
         self.attempt.unchanged = compared.unwrap_or(0).saturating_sub(self.info.rows);
     }
 
-    #[cfg(test)]
-    pub(crate) fn acknowledged(&self) -> Acknowledged {
-        self.prepare.acknowledged.clone()
+    /// Returns the stable order by `rank`, or `None` if the rows are in that order already. `rank` gets
+    /// a row's position, view, operation and timestamp.
+    pub(crate) fn sort(
+        &self,
+        rank: impl Fn(u64, u32, Op, Timestamp) -> Rank,
+    ) -> Result<Option<Order>, PullError> {
+        let mut order = OrderBuilder::default();
+        for placed in &self.parts {
+            let (rows, view) = (
+                placed.first..placed.first + placed.rows(),
+                placed.part.view(),
+            );
+            // A streamed snapshot has only puts, and cannot be read in another order.
+            if placed.part.is_streamed() {
+                order.push(rows, [rank(placed.first, view, Op::Put, 0)]);
+                continue;
+            }
+            let chunk = load(&placed.part, &self.prepare.spill)?;
+            let rank = |(row, position)| rank(position, view, chunk.op(row), chunk.timestamps[row]);
+            order.push(rows.clone(), rows.enumerate().map(rank));
+        }
+        Ok(order.finish())
     }
 
-    /// Removes the rows that the sink need not get again. Returns whether there were any.
+    /// Puts the rows in `order`, which must come from [`Self::sort`] for the same batch.
+    pub(crate) fn arrange(&mut self, Order(selections): &Order) {
+        let place =
+            |Selection { part, rows, .. }: &Selection| match (self.parts[*part].clone(), rows) {
+                (placed, Some(rows)) => Placed::new(placed.part.selected(rows.clone()), None),
+                (placed, None) => placed,
+            };
+        self.parts = selections.iter().map(place).collect();
+        self.pulls = Loaded::default();
+        self.reorder();
+    }
+
+    /// Leaves only the rows that the sink must still get. Returns whether there were others.
     pub(crate) fn hide_settled(&mut self) -> bool {
-        let hidden = self.prepare.acknowledged.hide_settled();
-        self.attempt.total = self.attempt.unchanged + self.info.rows;
-        for placed in std::mem::take(&mut self.parts) {
+        let (hidden, parts) = (
+            self.prepare.settled().hide(),
+            std::mem::take(&mut self.parts),
+        );
+        let whole = self.attempt.whole.get_or_insert(parts);
+        self.attempt.total = self.attempt.unchanged + whole.iter().map(Placed::rows).sum::<u64>();
+        for placed in whole {
             let positions = placed.origin..placed.origin + placed.rows();
             self.parts
                 .extend(hidden.gaps(&positions).map(|rows| Placed {
@@ -76,8 +122,8 @@ impl BatchReader {
 
     /// Makes each pull of an event sink a piece, unless the sink cannot repeat much anyway.
     pub(crate) fn limit_pulls(&mut self) {
-        let has_meter = self.prepare.piece_size().traffic().is_some();
-        self.attempt.limits_pulls = has_meter && !self.prepare.mode.tracks_progress();
+        self.attempt.limits_pulls =
+            self.prepare.meter.is_some() && !self.prepare.mode.tracks_progress();
     }
 
     /// Returns how many rows the sink gets from the first `rows` rows of the whole batch.
@@ -92,7 +138,7 @@ impl BatchReader {
     /// Keeps the chunks that the sink pulls from now on.
     pub(crate) fn keep_pulled(&mut self) -> PulledChunks {
         let pulled = PulledChunks {
-            start: self.prepare.acknowledged.first_unsettled(),
+            start: self.prepare.settled().first_unsettled(),
             chunks: Arc::new(Mutex::new(Some(VecDeque::new()))),
         };
         self.attempt.pulled.insert(pulled).clone()
@@ -100,7 +146,7 @@ impl BatchReader {
 
     /// Returns how many rows of the batch need not be sent any more, and how many it has.
     pub(crate) fn progress(&self) -> (u64, u64) {
-        let settled = self.prepare.acknowledged.settled_rows();
+        let settled = self.prepare.settled().count();
         (self.attempt.unchanged + settled, self.attempt.total)
     }
 
@@ -111,8 +157,8 @@ impl BatchReader {
     }
 
     /// Passes the positions in the whole batch of the sink's `rows` to `settle`.
-    pub(super) fn settle(&self, rows: Range<u64>, settle: fn(&Acknowledged, Range<u64>)) {
-        if !self.is_tracked || rows.is_empty() {
+    pub(crate) fn settle(&self, rows: Range<u64>, settle: fn(&mut Settled, Range<u64>)) {
+        if !self.attempt.is_tracked || rows.is_empty() {
             return;
         }
         let parts = self.parts[self.part_at(rows.start)..].iter();
@@ -121,7 +167,7 @@ impl BatchReader {
             let end = (rows.end - placed.first).min(placed.rows());
             let origin = placed.origin + placed.range.start;
             if start < end {
-                settle(&self.prepare.acknowledged, origin + start..origin + end);
+                settle(&mut self.prepare.settled(), origin + start..origin + end);
             }
         }
         self.report_progress();
@@ -129,26 +175,26 @@ impl BatchReader {
 
     /// Returns the maximum number of rows in the sink's next pull.
     pub(super) fn begin_pull(&mut self) -> u64 {
-        if self.is_tracked {
-            self.prepare.acknowledged.set_pulled();
+        if self.attempt.is_tracked {
+            self.prepare.settled().was_pulled = true;
         }
         if !self.attempt.limits_pulls {
             return u64::MAX;
         }
         let last = std::mem::take(&mut self.attempt.last_pull);
-        let mut size = self.prepare.piece_size();
-        if self.prepare.acknowledged.first_unsettled() < last.end {
+        let (mut size, traffic) = (self.prepare.piece_size(), self.prepare.traffic());
+        if self.prepare.settled().first_unsettled() < last.end {
             size.outrun();
         } else if !last.is_empty() {
-            size.delivered(last.end - last.start);
+            size.delivered(last.end - last.start, traffic);
         }
-        size.begin()
+        size.begin(traffic)
     }
 
     /// Records that the sink has pulled `chunk` at the position `first`.
     pub(super) fn end_pull(&mut self, first: u64, chunk: &Arc<Chunk>) {
         self.attempt.last_pull = first..first + chunk.rows() as u64;
-        if self.is_tracked {
+        if self.attempt.is_tracked {
             let pulled = (self.attempt.last_pull.end, self.info.rows);
             self.prepare.progress.set_pulled(Some(pulled));
         }
@@ -199,31 +245,38 @@ impl BatchReader {
             snapshot_of,
             ..self.info.clone()
         };
-        let parts = chunks.into_iter().map(Part::Memory);
-        let mut piece = Self {
-            info,
+        let parts = chunks.into_iter().map(Part::Memory).collect();
+        Self {
             snapshot_of: self.snapshot_of.clone(),
-            key: Default::default(),
-            is_tracked: false,
-            attempt: Attempt::default(),
-            parts: parts.map(|part| Placed::new(part, None)).collect(),
-            is_netted: self.is_netted,
-            position: 0,
             resync_of: self.resync_of.clone(),
-            resync_origin: None,
-            tee: None,
-            pulls: Loaded::default(),
-            rejects: Loaded::default(),
-            views: self.views.clone(),
-            prepare: self.prepare.clone(),
-        };
-        piece.reorder();
-        piece
+            ..Self::new(&self.prepare, info, self.views.clone(), parts)
+        }
+    }
+
+    /// Makes this piece collect its rejected rows instead of writing dead letters.
+    pub(crate) fn hold_rejections(&mut self) -> HeldRows {
+        self.attempt.held.insert(HeldRows::default()).clone()
+    }
+
+    /// Collects a rejected `row`, unless its rejection is final. No other row can help one that waits
+    /// for a record.
+    pub(super) fn hold_rejection(&self, row: u64, category: &str) -> bool {
+        let held = self.attempt.held.as_ref();
+        let held = held.filter(|_| row < self.info.rows && category != AWAITS_RECORD);
+        held.map(|held| lock(held).insert(row)).is_some()
     }
 }
 
 impl Prepare {
+    pub(crate) fn settled(&self) -> MutexGuard<'_, Settled> {
+        lock(&self.settled)
+    }
+
     pub(crate) fn piece_size(&self) -> MutexGuard<'_, PieceSize> {
         lock(&self.piece_size)
+    }
+
+    pub(crate) fn traffic(&self) -> Option<Traffic> {
+        self.meter.as_ref().map(|meter| meter())
     }
 }

@@ -86,15 +86,16 @@ fn reader(letters: Arc<RejectedIds>) -> BatchReader {
         spill,
         requests,
         dead_letters: letters,
-        acknowledged: Acknowledged::default(),
+        settled: Arc::default(),
         memory: usize::MAX,
         pairs_rows: false,
         mode: DeliveryMode::Convergent,
         envelope: Envelope::Upsert,
-        piece_size: Arc::new(Mutex::new(PieceSize::new(None))),
+        meter: None,
+        piece_size: Arc::default(),
         progress: Arc::default(),
     };
-    prepare.batch(&write).unwrap()
+    prepare.batch(&write, false).unwrap()
 }
 
 /// The size of one test row in bytes: timestamp, operation, ordinal and id.
@@ -151,7 +152,7 @@ fn a_retry_gets_the_unsettled_rows_at_consecutive_positions() {
     let first = reader(letters.clone());
     let attempt = || {
         let mut reader = reader(letters.clone());
-        reader.prepare.acknowledged = first.acknowledged();
+        reader.prepare.settled = first.prepare.settled.clone();
         reader.begin_attempt(None);
         reader.hide_settled();
         let chunks = std::iter::from_fn(|| reader.next(1 << 20).unwrap());
@@ -171,6 +172,20 @@ fn a_retry_gets_the_unsettled_rows_at_consecutive_positions() {
     reader.reject(6, "test", "as planned").unwrap();
     assert_eq!(*letters.0.lock().unwrap(), [227]);
     assert_eq!(attempt().1, [38, 39, 40, 226]);
+}
+
+#[test]
+fn rows_that_a_rollback_would_lose_are_not_settled() {
+    for (mode, rows) in [
+        (DeliveryMode::Transactional, 0),
+        (DeliveryMode::Convergent, 1),
+    ] {
+        let mut reader = reader(Arc::default());
+        reader.prepare.mode = mode;
+        reader.begin_attempt(None);
+        reader.acknowledge(0..1);
+        assert_eq!(reader.prepare.settled().count(), rows);
+    }
 }
 
 #[test]
@@ -224,7 +239,7 @@ fn netting_leaves_a_large_batch_on_the_disk() {
         memory: 1000,
         ..other.prepare
     };
-    let mut reader = prepare.batch(&write).unwrap();
+    let mut reader = prepare.batch(&write, true).unwrap();
     let is_in_memory = |placed: &Placed| matches!(placed.part, Part::Memory(_));
     assert!(!reader.parts.iter().any(is_in_memory));
     assert_eq!(reader.info.rows, 152);

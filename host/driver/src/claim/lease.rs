@@ -15,10 +15,10 @@ use std::task::Poll;
 use std::time::Duration;
 
 use mz_sink_protocol::batch::{BatchInfo, BatchRows, Failure, SinkError};
+use mz_sink_protocol::renewal::{MAX_EXTENSION, closed, extension_of, holder_of, is_closed};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
-use super::stored::{MAX_EXTENSION, closed, extension_of, holder_of, is_closed};
 use super::{Claim, Gate, boxed};
 use crate::checkpoint_store::CheckpointStore;
 use crate::disk::blocking;

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use mz_sink_protocol::batch::{BatchInfo, SinkError};
 use mz_sink_protocol::checkpoint::Checkpoint;
+use mz_sink_protocol::renewal::is_ordinary_commit;
 use mz_sink_protocol::session::SessionError;
 use tokio::time::Instant;
 
-use super::stored::parse;
 use crate::command::{CommandFailure, resolve};
 use crate::command_rows::Rows;
 use crate::open::refresh;
@@ -66,9 +66,4 @@ pub(crate) async fn take<S: Sink, E: From<CommandFailure> + From<SessionError>>(
 
 pub(crate) fn encode(checkpoint: &Checkpoint) -> Result<String, CommandFailure> {
     Ok(checkpoint.encode().map_err(SessionError::from)?)
-}
-
-fn is_ordinary_commit(found: &str, expected: Option<&str>) -> bool {
-    let both = parse(found).zip(expected.and_then(parse));
-    both.is_some_and(|(found, read)| found != read && found.follows(&read))
 }

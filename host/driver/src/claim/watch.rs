@@ -8,14 +8,14 @@
 use std::time::Duration;
 
 use mz_sink_protocol::batch::SinkError;
+use mz_sink_protocol::delivery::Traffic;
+use mz_sink_protocol::renewal::epoch_of;
 use mz_sink_protocol::types::View;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::stored::epoch_of;
 use super::{Claim, boxed};
 use crate::disk::blocking;
-use crate::piece_size::{Meter, Traffic};
-use crate::sink::Sink;
+use crate::sink::{Meter, Sink};
 
 const TICK: Duration = Duration::from_secs(1);
 
@@ -62,8 +62,8 @@ impl<S: Sink> Observer<S> {
     }
 
     /// Returns the checkpoint of a writer that has replaced the one with `epoch`, or `None` if it has
-    /// retired the sink. Reads only while the
-    /// sink is sending requests, so that a wait for a `Retry-After` stays undisturbed.
+    /// retired the sink. Reads only while the sink is sending requests, so that a wait for a
+    /// `Retry-After` stays undisturbed.
     async fn successor(&mut self, meter: &Meter, epoch: u64) -> Option<String> {
         let is_throttled = |now: &Traffic, then: &Traffic| {
             now.refusals > then.refusals || now.throttled > then.throttled

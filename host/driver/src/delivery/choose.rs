@@ -1,14 +1,13 @@
 //! Chooses the rows that a sink gets, and their order.
 
 use mz_sink_protocol::batch::BatchRows as _;
-use mz_sink_protocol::delivery::{Change, Cohorts, History, Pass, Verdict};
+use mz_sink_protocol::delivery::{Change, History, Order, Pass, Verdict, Verdicts};
 use mz_sink_protocol::ledger::{self, State, Version};
-use mz_sink_protocol::session::Write;
-use mz_sink_protocol::types::{Envelope, Op, Timestamp};
+use mz_sink_protocol::types::{Envelope, Op};
 use rangemap::RangeSet;
 
 use super::{Delivery, RowOrigin};
-use crate::batch::{BatchReader, Order, lost};
+use crate::batch::{BatchReader, lost};
 use crate::ledger::Error;
 use crate::sink::Sink;
 use crate::writer::NO_LEDGER;
@@ -19,17 +18,6 @@ const LOOKUP_ROWS: u64 = 1 << 17;
 /// How many times an operator's command tries to take over the ledger. Retries are needed because a
 /// running worker keeps updating the ledger until it notices the command.
 const FENCE_ATTEMPTS: usize = 10;
-
-/// The verdicts on a batch's rows, by their positions in the unsorted batch.
-#[derive(Default)]
-struct Verdicts {
-    withheld: RangeSet<u64>,
-    /// The rows whose keys have had a turn in this batch, in ascending order, with its time.
-    last_turns: Vec<(u64, Timestamp)>,
-    deletes: u64,
-    /// The number of withheld deletes whose keys are not in the ledger.
-    unproved: u64,
-}
 
 impl<S: Sink> Delivery<'_, S> {
     /// Records the write in the ledger, and returns its rows. For a resync, those are the rows that
@@ -80,14 +68,8 @@ impl<S: Sink> Delivery<'_, S> {
             Some(ledger) => &ledger.watching(prepare),
             None => prepare,
         };
-        let mut rows = prepare.batch(&Write {
-            info: write.info.clone(),
-            views: write.views.clone(),
-            segments: write.segments.clone(),
-            net: write.net || (is_batch && prepare.mode.shares_target()),
-            expected: None,
-            next: String::new(),
-        })?;
+        let nets = is_batch && prepare.mode.shares_target();
+        let mut rows = prepare.batch(write, write.net || nets)?;
         rows.resync_of = resync_of.to_vec();
         rows.begin_attempt(None);
         Ok(rows)
@@ -121,8 +103,7 @@ impl<S: Sink> Delivery<'_, S> {
     /// Withholds the rows that the sink must not get, and sorts the others. A retry keeps the
     /// decisions of the first attempt.
     pub(super) async fn arrange(&mut self, rows: &mut BatchReader) -> Result<(), Error> {
-        let (acknowledged, mode) = (&self.prepare.acknowledged, self.prepare.mode);
-        let unchecked = acknowledged.unchecked();
+        let unchecked = self.prepare.settled().unchecked();
         if self.prepare.envelope == Envelope::Upsert && !unchecked.is_empty() {
             // Events keep their order, except where the ledger has added deletes or differences.
             let adds_rows = self
@@ -132,18 +113,14 @@ impl<S: Sink> Delivery<'_, S> {
             let is_new = unchecked.gaps(&(0..rows.info().rows)).next().is_none();
             let verdicts = self.judge(rows, unchecked).await?;
             let mut order = None;
-            if is_new && (mode.is_leased() || adds_rows) {
-                order = self.sort(rows, &verdicts.last_turns)?;
+            if is_new && (self.prepare.mode.is_leased() || adds_rows) {
+                order = self.sort(rows, &verdicts)?;
             }
             self.log_unproved_deletes(verdicts.unproved);
-            let deletes = if mode.shares_target() {
-                verdicts.deletes
-            } else {
-                0
-            };
-            acknowledged.decide(verdicts.withheld, order, deletes);
+            self.prepare.settled().decide(verdicts, order);
         }
-        if let Some(order) = acknowledged.order() {
+        let order = self.prepare.settled().order.clone();
+        if let Some(order) = order {
             rows.arrange(&order);
         }
         Ok(())
@@ -188,22 +165,12 @@ impl<S: Sink> Delivery<'_, S> {
                         found = ledger.histories(view, &asked).await?.into_iter();
                     }
                     for ((chunk, row), position) in asked.into_iter().zip(positions) {
-                        let op = chunk.op(row);
-                        let (change, history) = found.next().unwrap_or_else(unknown);
-                        verdicts.deletes += u64::from(op == Op::Delete);
-                        match mode.judge(pass, op, change, &history) {
-                            Verdict::Send { last_turn } => {
-                                let turn = last_turn.map(|time| (position, time));
-                                verdicts.last_turns.extend(turn);
-                                continue;
-                            }
-                            Verdict::Skip => {
-                                verdicts.unproved += u64::from(history.entries.0.is_empty())
-                            }
-                            Verdict::Rejected => (self.ledger.iter())
-                                .for_each(|ledger| ledger.keep_rejected(view, chunk, row)),
+                        let known = found.next().unwrap_or_else(unknown);
+                        let verdict =
+                            verdicts.judge((mode, pass), (position, chunk.op(row)), &known);
+                        if let (Verdict::Rejected, Some(ledger)) = (verdict, &self.ledger) {
+                            ledger.keep_rejected(view, chunk, row);
                         }
-                        verdicts.withheld.insert(position..position + 1);
                     }
                 }
             }
@@ -212,22 +179,17 @@ impl<S: Sink> Delivery<'_, S> {
         Ok(verdicts)
     }
 
-    fn sort(
-        &self,
-        rows: &BatchReader,
-        last_turns: &[(u64, Timestamp)],
-    ) -> Result<Option<Order>, Error> {
+    fn sort(&self, rows: &BatchReader, verdicts: &Verdicts) -> Result<Option<Order>, Error> {
         let (mode, snapshot_of) = (self.prepare.mode, &self.write.info.snapshot_of);
         let is_netted = rows.is_netted || matches!(self.origin, RowOrigin::Command { .. });
-        let cohorts = Cohorts::new(last_turns.iter().map(|(_, time)| *time));
+        let cohort_of = verdicts.cohorts();
         let sorted = rows.sort(|position, view, op, time| {
-            let turn = last_turns.binary_search_by_key(&position, |(position, _)| *position);
             let has_unique_keys = snapshot_of.contains(&view) || (is_netted && mode.is_leased());
             mode.rank(Change {
                 view,
                 op,
                 time: (!has_unique_keys).then_some(time),
-                cohort: cohorts.of(turn.ok().map(|index| last_turns[index].1)),
+                cohort: cohort_of(position),
             })
         });
         Ok(sorted.map_err(lost)?)

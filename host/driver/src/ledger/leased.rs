@@ -85,11 +85,34 @@ impl Ledger {
         Ok(Marks(marks))
     }
 
-    /// Records the `outcome` of a piece in memory.
+    /// Returns the view name and the key of the rows at `positions` in `chunks`.
+    pub(crate) fn keys_at(
+        &self,
+        views: &[View],
+        chunks: &[Arc<Chunk>],
+        positions: &BTreeSet<u64>,
+    ) -> BTreeSet<(String, Vec<u8>)> {
+        let (mut keys, mut first) = (BTreeSet::new(), 0);
+        for chunk in chunks.iter().filter(|_| !positions.is_empty()) {
+            let (view, end) = (&views[chunk.view as usize], first + chunk.rows() as u64);
+            let mut codec = self.codec(view);
+            for position in positions.range(first..end) {
+                let mut key = Vec::new();
+                codec.key(chunk, (position - first) as usize, &mut key);
+                keys.insert((view.name.clone(), key));
+            }
+            first = end;
+        }
+        keys
+    }
+
+    /// Records the `outcome` of a piece in memory. The rows with the `held` keys were rejected, but are
+    /// sent again.
     pub(crate) async fn settle(
         &mut self,
         Marks(marks): Marks,
         outcome: PieceOutcome,
+        held: &BTreeSet<(String, Vec<u8>)>,
     ) -> Result<(), Error> {
         let is_delivered = outcome == PieceOutcome::Delivered;
         for (name, mark) in marks {
@@ -99,7 +122,7 @@ impl Ledger {
             table.runs.retain(|run| *run != mark);
             let rejected = self.rejections.iter().flat_map(|all| all.take(&name));
             let rejected = BTreeSet::from_iter(rejected.map(|(key, _)| key));
-            if is_delivered && rejected.is_empty() {
+            if is_delivered && rejected.is_empty() && held.is_empty() {
                 let mut mark = mark;
                 mark.confirmed = true;
                 table.runs.push(mark);
@@ -115,7 +138,8 @@ impl Ledger {
                 for ((key, sent), earlier) in keys.iter().zip(versions).zip(earlier) {
                     let is_own = !is_shared || earlier.may_be_present();
                     let is_rejected = rejected.contains(key);
-                    if let Some(state) = outcome.state(sent.state, is_rejected, is_own) {
+                    let is_refused = is_rejected || held.contains(&(name.clone(), key.clone()));
+                    if let Some(state) = outcome.state(sent.state, is_refused, is_own) {
                         settled.push(key, Version::new(sent.time, state));
                     }
                     // In a failed piece, the rejection may be that of an earlier change of the key.

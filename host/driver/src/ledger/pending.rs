@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use mz_sink_protocol::batch::BatchInfo;
-use mz_sink_protocol::delivery::Pass;
+use mz_sink_protocol::delivery::{Pass, Settled};
 use mz_sink_protocol::ledger::{Mode, Plan, Report, Run, State, Table, Version};
 use mz_sink_protocol::release::STREAMED;
 use mz_sink_protocol::session::Write;
@@ -12,6 +12,7 @@ use tracing::Instrument as _;
 
 use super::compare::sort_memory;
 use super::log::Sorter;
+use super::record::rows_of;
 use super::rejections::Rejections;
 use super::spool::Spool;
 use super::{Error, Ledger};
@@ -92,14 +93,7 @@ impl Pending {
         }
         // The ledger decides by a key's state, which says nothing about its intermediate changes.
         let nets = prepare.mode.shares_target() || (prepare.mode.is_leased() && self.is_repeated);
-        let mut reader = prepare.batch(&Write {
-            info,
-            views: write.views.clone(),
-            segments,
-            net: write.net || nets,
-            expected: None,
-            next: String::new(),
-        })?;
+        let mut reader = prepare.batch(&rows_of(write, info, segments), write.net || nets)?;
         reader.replace_snapshots(is_replaced);
         reader.resync_of = self.resync_of();
         if prepare.envelope == Envelope::Diff && !plan.resync_of.is_empty() {
@@ -138,7 +132,7 @@ impl Ledger {
         } else {
             if !write.info.snapshot_of.is_empty() {
                 // A new comparison with the ledger can give the batch other rows.
-                prepare.acknowledged.reset();
+                *prepare.settled() = Settled::default();
                 self.rejections = None;
             }
             let recorded = self.record(prepare, write, plan);

@@ -158,7 +158,7 @@ impl Ledger {
             }
             // Read the progress first, so that it counts no row that stays unconfirmed.
             let progress = prepare.progress.delivery().unwrap_or_default();
-            let rows = position..prepare.acknowledged.first_unsettled();
+            let rows = position..prepare.settled().first_unsettled();
             match self.confirm_rows(write, progress, &pulled, rows).await {
                 Ok(_) if ended.is_ok() => return,
                 Ok(next) => position = next,

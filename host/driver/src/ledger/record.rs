@@ -3,9 +3,11 @@
 use std::collections::BTreeMap;
 use std::pin::Pin;
 
+use mz_sink_protocol::batch::BatchInfo;
 use mz_sink_protocol::ledger::{
     self, Corrupt, Layout, LedgerBug, Mode, Plan, State, Table, Version, has_ledger_bug,
 };
+use mz_sink_protocol::release::Segment;
 use mz_sink_protocol::session::Write;
 use mz_sink_protocol::types::Envelope;
 
@@ -16,14 +18,14 @@ use super::{Error, Ledger};
 use crate::batch::{BatchReader, Prepare};
 use crate::disk::blocking;
 
-/// Copies `write` without netting and without its checkpoints, so that the ledger reads every row.
-fn rows_of(write: &Write) -> Write {
+/// Returns `write` with other rows.
+pub(super) fn rows_of(write: &Write, info: BatchInfo, segments: Vec<Segment>) -> Write {
     Write {
-        info: write.info.clone(),
+        info,
         views: write.views.clone(),
-        segments: write.segments.clone(),
-        net: false,
-        expected: None,
+        segments,
+        net: write.net,
+        expected: write.expected.clone(),
         next: String::new(),
     }
 }
@@ -114,7 +116,7 @@ impl Ledger {
             has_rewritten,
             spool: Spool::new(prepare.spill.clone(), self.memory / 4, self.spill / 2),
         };
-        let mut reader = prepare.unpaired().batch(&rows_of(write))?;
+        let mut reader = prepare.unpaired().batch(write, false)?;
         let mut tables = BTreeMap::new();
         for (view, index) in write.views.iter().zip(0..) {
             let table = self.record_view(&mut reader, write, plan, index, &mut pending);
@@ -163,11 +165,8 @@ impl Ledger {
         if earlier.upper == write.info.upper {
             return Ok(earlier);
         }
-        let mut added = rows_of(write);
-        added.expected.clone_from(&write.expected);
-        added
-            .segments
-            .retain(|segment| segment.min >= earlier.upper);
+        let mut added = rows_of(write, write.info.clone(), write.segments.clone());
+        (added.segments).retain(|segment| segment.min >= earlier.upper);
         let mut pending = self.record(prepare, &added, plan).await?;
         pending.marks.extend(earlier.marks);
         pending.confirmations = earlier.confirmations;

@@ -124,6 +124,20 @@ impl Executor {
         self.open(Access::Update).await.map(drop)
     }
 
+    /// Locates the dead letters for the next replay, so that a listing before it need not open the
+    /// sink as well. Internal.
+    ///
+    /// # Errors
+    /// Returns the error with which the replay would fail.
+    #[doc(hidden)]
+    pub async fn locate_for_update(&mut self) -> Result<(), Failure> {
+        if let Subject::Sink(sink) = &mut self.subject {
+            let located = dead_letters::locate(sink.component(), sink.config.clone(), true);
+            self.located = Some(located.await?);
+        }
+        Ok(())
+    }
+
     /// Opens the store and selects dead letters by id or id prefix. An empty list selects all.
     async fn select(&mut self, ids: Vec<String>, access: Access) -> Result<Selected, Failure> {
         let store = self.open(access).await?;
@@ -149,8 +163,11 @@ impl Executor {
             }
         };
         let for_update = access == Access::Update;
-        let config =
-            dead_letters::locate(sink.component(), sink.config.clone(), for_update).await?;
+        let config = match self.located.clone() {
+            Some(config) => config,
+            None => dead_letters::locate(sink.component(), sink.config.clone(), for_update).await?,
+        };
+        self.located.take_if(|_| for_update);
         if config.dead_letter_store.is_none() && !dead_letters::configured_path(&config)?.exists() {
             return Ok(None);
         }

@@ -44,6 +44,8 @@ pub struct Executor {
     /// again.
     pub keeps_differences: bool,
     differences: Option<Vec<Verified>>,
+    /// The configuration with the dead letters' location, until they are next updated.
+    located: Option<Config>,
     progress: Arc<VerifyProgress>,
     notes: Vec<String>,
     catch_up: catch_up::CatchUp,
@@ -121,6 +123,7 @@ impl Executor {
             other_sink_id: None,
             keeps_differences: false,
             differences: None,
+            located: None,
             progress: Arc::default(),
             notes: Vec::new(),
             catch_up: catch_up::CatchUp::default(),

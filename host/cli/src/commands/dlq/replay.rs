@@ -40,6 +40,10 @@ pub fn run(mut arguments: Arguments) -> Result<(), Failure> {
     let mut target = (arguments.sink).target(named.as_ref(), None, &mut chosen.filters, intent)?;
     let is_unprompted = arguments.yes || dry_run;
     block_on(async {
+        if let (Target::Local(executor), true, false) = (&mut target, arguments.yes, dry_run) {
+            chosen.selection()?;
+            executor.locate_for_update().await?;
+        }
         let (letters, requests) = chosen.select(&mut target, is_unprompted).await?;
         let count = letters.len();
         if count == 0 {

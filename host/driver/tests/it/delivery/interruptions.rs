@@ -6,8 +6,8 @@ use mz_sink_protocol::delivery::DeliveryMode;
 
 use super::deployment::Deployment;
 use super::source::{Change, Rows};
-use super::target::{Received, Stop};
-use super::{EVENTS, RESUMABLE};
+use super::target::{OnDuplicate, Received, Stop};
+use super::{EVENTS, EXCLUSIVE, RESUMABLE, SHARED, put};
 
 /// The number of histories for each mode. Every fourth one has the same kind of target.
 const SEEDS: u64 = 8;
@@ -162,6 +162,47 @@ async fn a_view_that_changes_between_interruptions_arrives_whole() {
                 found.rows.remove(&id);
             }
             assert_eq!(found.rows, view, "{mode:?}, seed {seed}");
+        }
+    }
+}
+
+/// After an interruption, each key takes the value that the next one has just given up, and a new key
+/// takes that of the first. All keys but the new one have had their turn.
+#[tokio::test(start_paused = true)]
+async fn a_put_that_overtakes_the_update_that_frees_its_value_is_sent_again() {
+    for mode in [EXCLUSIVE, SHARED] {
+        for on_duplicate in [OnDuplicate::Reject, OnDuplicate::Retry] {
+            for (is_snapshot, requests) in [(true, 99), (false, 99), (true, 3), (false, 3)] {
+                let case = format!("{mode:?}, {on_duplicate:?}, {is_snapshot}, {requests}");
+                let sink = Deployment::new(mode);
+                sink.service().has_unique_values = true;
+                sink.service().on_duplicate = on_duplicate;
+                sink.service().rejects.push("bad");
+                if !is_snapshot {
+                    sink.catch_up().await;
+                }
+                sink.commit((0..10).map(|id| put(id, &format!("v{id}"))));
+                assert!(!sink.run(5, Stop::Quota).await, "{case}");
+                for id in (0..3).rev() {
+                    let value = if id == 2 { 77 } else { id + 1 };
+                    sink.commit([put(id, &format!("v{value}"))]);
+                }
+                sink.commit([put(20, "v0"), put(21, "bad")]);
+                let mut runs = 0;
+                while !sink.run(requests, Stop::Quota).await {
+                    runs += 1;
+                    assert!(runs < 20, "{case}: the rows never arrive");
+                }
+                let mut expected = sink.view();
+                expected.remove(&21);
+                let (rows, letters) = (sink.service().rows.clone(), sink.letters());
+                assert_eq!(rows, expected, "{case}");
+                assert!(!letters.is_empty(), "{case}");
+                assert!(
+                    letters.iter().all(|letter| letter.category == "bad"),
+                    "{case}"
+                );
+            }
         }
     }
 }

@@ -24,6 +24,14 @@ pub enum Stop {
     Kill,
 }
 
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub enum OnDuplicate {
+    #[default]
+    Stop,
+    Retry,
+    Reject,
+}
+
 /// A change that the service has accepted.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Received {
@@ -40,6 +48,8 @@ pub struct Service {
     pub checkpoint: Option<String>,
     /// Whether two records must not have the same value.
     pub has_unique_values: bool,
+    /// How the sink reports a duplicate value.
+    pub on_duplicate: OnDuplicate,
     pub is_down: bool,
     /// Whether the ids `2n` and `2n + 1` name one record, like two spellings of a key.
     pub folds_keys: bool,
@@ -76,7 +86,11 @@ impl Service {
                 }
                 let mut others = self.rows.iter().filter(|(other, _)| **other != id);
                 if self.has_unique_values && others.any(|(_, other)| other == value) {
-                    return Err(SinkError::Permanent(failure("http-409")));
+                    return match self.on_duplicate {
+                        OnDuplicate::Stop => Err(SinkError::Permanent(failure("http-409"))),
+                        OnDuplicate::Retry => Err(SinkError::Retryable(failure("http-409"))),
+                        OnDuplicate::Reject => Ok(Some("duplicate")),
+                    };
                 }
                 self.rows.insert(id, value.clone());
             }

@@ -1,11 +1,12 @@
-//! The marks that a lease holder appends to the first word of its checkpoint's nonce.
+//! The marks that a lease holder appends to the first word of its checkpoint's nonce. Internal to the
+//! host; not a stable API.
 //!
 //! To other writers, including older versions of the host, a marked checkpoint is just another one.
 //! Every write has a new nonce, so a later checkpoint never inherits a mark.
 
 use std::time::Duration;
 
-use mz_sink_protocol::checkpoint::Checkpoint;
+use crate::checkpoint::Checkpoint;
 
 /// Marks the lease as released.
 const CLOSED: &str = "-closed";
@@ -13,11 +14,12 @@ const CLOSED: &str = "-closed";
 /// Precedes the seconds by which a renewal extends the lease.
 const EXTENDED: &str = "-x";
 
-pub(super) const MAX_EXTENSION: Duration = Duration::from_secs(60);
+/// The longest extension of a lease.
+pub const MAX_EXTENSION: Duration = Duration::from_secs(60);
 
 /// Hides a holder's renewals from its session, which still expects the text that it has committed.
 #[derive(Default)]
-pub(super) struct StoredText {
+pub struct StoredText {
     renewed: Option<Renewed>,
     renewals: u64,
 }
@@ -31,7 +33,7 @@ struct Renewed {
 
 impl StoredText {
     /// Returns the text that the store has if the checkpoint is `committed`.
-    pub(super) fn of(&self, committed: Option<&str>) -> Option<String> {
+    pub fn of(&self, committed: Option<&str>) -> Option<String> {
         match &self.renewed {
             Some(renewed) if Some(&*renewed.committed) == committed => Some(renewed.stored.clone()),
             _ => committed.map(str::to_owned),
@@ -39,7 +41,7 @@ impl StoredText {
     }
 
     /// Returns the checkpoint that was `found` in the store, without this holder's renewal.
-    pub(super) fn resolve(&mut self, found: Option<String>) -> Option<String> {
+    pub fn resolve(&mut self, found: Option<String>) -> Option<String> {
         let Some(renewed) = &mut self.renewed else {
             return found;
         };
@@ -59,12 +61,7 @@ impl StoredText {
     }
 
     /// Returns the next renewal of `committed`, unless that checkpoint has another `epoch`.
-    pub(super) fn renewal(
-        &mut self,
-        committed: &str,
-        epoch: u64,
-        extension: Duration,
-    ) -> Option<String> {
+    pub fn renewal(&mut self, committed: &str, epoch: u64, extension: Duration) -> Option<String> {
         self.renewed
             .take_if(|renewed| renewed.committed != committed);
         if let Some(pending) = self
@@ -92,11 +89,12 @@ impl StoredText {
 
 /// Returns the checkpoint `text` with its lease marked as released. Returns `None` if a command still
 /// holds the sink, because a waiting worker would take the change for a sign of life.
-pub(super) fn closed(text: &str) -> Option<String> {
+pub fn closed(text: &str) -> Option<String> {
     marked(parse(text).filter(|found| !found.is_held())?, CLOSED)
 }
 
-pub(super) fn is_closed(text: &str) -> bool {
+/// Whether the checkpoint `text` has a released lease.
+pub fn is_closed(text: &str) -> bool {
     parse(text).is_some_and(|checkpoint| {
         let first = checkpoint.nonce.split(' ').next();
         first.is_some_and(|word| word.ends_with(CLOSED))
@@ -104,7 +102,7 @@ pub(super) fn is_closed(text: &str) -> bool {
 }
 
 /// Returns by how much the checkpoint `text` extends its lease.
-pub(super) fn extension_of(text: Option<&str>) -> Duration {
+pub fn extension_of(text: Option<&str>) -> Duration {
     let seconds = text.and_then(parse).and_then(|found| {
         let (_, seconds) = found.nonce.split(' ').next()?.rsplit_once(EXTENDED)?;
         seconds.parse().ok()
@@ -113,15 +111,22 @@ pub(super) fn extension_of(text: Option<&str>) -> Duration {
 }
 
 /// Identifies the writer of the checkpoint `text`, by its epoch and the random start of its nonces.
-pub(super) fn holder_of(text: &str) -> Option<String> {
+pub fn holder_of(text: &str) -> Option<String> {
     parse(text).map(|found| format!("{} {:.16}", found.epoch, found.nonce))
 }
 
-pub(crate) fn epoch_of(text: &str) -> Option<u64> {
+/// Returns the epoch of the checkpoint `text`.
+pub fn epoch_of(text: &str) -> Option<u64> {
     parse(text).map(|found| found.epoch)
 }
 
-pub(super) fn parse(text: &str) -> Option<Checkpoint> {
+/// Whether only commits of the same worker have replaced the checkpoint `expected` by `found`.
+pub fn is_ordinary_commit(found: &str, expected: Option<&str>) -> bool {
+    let both = parse(found).zip(expected.and_then(parse));
+    both.is_some_and(|(found, read)| found != read && found.follows(&read))
+}
+
+fn parse(text: &str) -> Option<Checkpoint> {
     serde_json::from_str(text).ok()
 }
 

@@ -5,7 +5,6 @@
 //! requests that have succeeded in a row, which bounds the repeated requests by that share. Under a
 //! quota, a piece also stops growing once it takes a whole window, since that gains no speed.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 /// A piece may take one request for this many that have succeeded since the last failure.
@@ -37,11 +36,8 @@ pub struct Traffic {
     pub mutations: u64,
 }
 
-/// Reads the current [`Traffic`] of a sink.
-pub type Meter = Arc<dyn Fn() -> Traffic + Send + Sync>;
-
-pub(crate) struct PieceSize {
-    meter: Option<Meter>,
+/// The size of a sink's next piece. The methods take the sink's counters, or `None` if it has none.
+pub struct PieceSize {
     rows: u64,
     /// The counters when the current piece began.
     start: Traffic,
@@ -57,10 +53,9 @@ pub(crate) struct PieceSize {
     min_factor: u64,
 }
 
-impl PieceSize {
-    pub(crate) fn new(meter: Option<Meter>) -> Self {
+impl Default for PieceSize {
+    fn default() -> Self {
         Self {
-            meter,
             rows: 1,
             start: Traffic::default(),
             overhead: 1,
@@ -72,25 +67,21 @@ impl PieceSize {
             min_factor: MIN_FACTOR,
         }
     }
+}
 
-    /// Returns the sink's counters, if it has any.
-    pub(crate) fn traffic(&self) -> Option<Traffic> {
-        self.meter.as_ref().map(|meter| meter())
-    }
-
+impl PieceSize {
     /// Starts a piece, and returns its maximum number of rows.
-    pub(crate) fn begin(&mut self) -> u64 {
-        self.start = self.traffic().unwrap_or_default();
+    pub fn begin(&mut self, now: Option<Traffic>) -> u64 {
+        self.start = now.unwrap_or_default();
         self.rows
     }
 
     /// Records that the current piece was delivered, with `rows` rows.
-    pub(crate) fn delivered(&mut self, rows: u64) {
-        let now = self.traffic().unwrap_or_default();
-        let requests = now.requests.saturating_sub(self.start.requests);
-        if self.meter.is_none() {
+    pub fn delivered(&mut self, rows: u64, now: Option<Traffic>) {
+        let Some(now) = now else {
             return self.resize(u64::MAX, rows);
-        }
+        };
+        let requests = now.requests.saturating_sub(self.start.requests);
         if requests == 0 {
             // The next rows may need a request each, and a piece above the quota never finishes.
             self.free_rows += rows;
@@ -118,30 +109,30 @@ impl PieceSize {
     }
 
     /// Returns whether the last piece took no request.
-    pub(crate) fn was_free(&self) -> bool {
+    pub fn was_free(&self) -> bool {
         self.free_rows > 0
     }
 
     /// Undoes the growth from pieces that took no request, because the next rows are of another kind.
-    pub(crate) fn forget_free_rows(&mut self) {
+    pub fn forget_free_rows(&mut self) {
         self.free_rows = 0;
         self.resize(self.affordable(), 0);
     }
 
     /// Records that the sink reads ahead of its requests, so that small pieces gain nothing.
-    pub(crate) fn outrun(&mut self) {
+    pub fn outrun(&mut self) {
         self.resize(u64::MAX, self.rows);
     }
 
     /// Returns whether a quota has refused the current piece before it could change the target.
-    pub(crate) fn was_refused(&self) -> bool {
-        self.traffic().is_some_and(|now| {
+    pub fn was_refused(&self, now: Option<Traffic>) -> bool {
+        now.is_some_and(|now| {
             now.refusals > self.start.refusals && now.mutations == self.start.mutations
         })
     }
 
     /// Records a failure.
-    pub(crate) fn failed(&mut self) {
+    pub fn failed(&mut self) {
         // A piece that has failed twice may be larger than the whole quota.
         if self.successes == 0 && self.min_factor == MIN_FACTOR_AFTER_FAILURE {
             self.rows = self.rows.div_ceil(2);
@@ -170,33 +161,26 @@ impl PieceSize {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-
     use super::*;
 
     /// Delivers 100,000 rows to a sink that needs `cost` requests for a piece, and whose target fails
     /// every request beyond `quota` in a window. Returns the numbers of pieces and accepted requests.
     fn load(cost: fn(u64) -> u64, quota: u64) -> (u64, u64) {
-        let sent = Arc::new(AtomicU64::new(0));
-        let counter = sent.clone();
-        let mut size = PieceSize::new(Some(Arc::new(move || Traffic {
-            requests: counter.load(Relaxed),
-            ..Traffic::default()
-        })));
+        let (mut size, mut traffic) = (PieceSize::default(), Traffic::default());
         let (mut left, mut window, mut pieces) = (100_000, quota, 0);
         while left > 0 {
-            let rows = size.begin().min(left);
-            sent.fetch_add(cost(rows).min(window), Relaxed);
+            let rows = size.begin(Some(traffic)).min(left);
+            traffic.requests += cost(rows).min(window);
             pieces += 1;
             if cost(rows) > window {
                 size.failed();
                 window = quota;
             } else {
-                size.delivered(rows);
+                size.delivered(rows, Some(traffic));
                 (left, window) = (left - rows, window - cost(rows));
             }
         }
-        (pieces, sent.load(Relaxed))
+        (pieces, traffic.requests)
     }
 
     #[test]
@@ -223,20 +207,15 @@ mod tests {
     /// Delivers 100,000 rows through a quota whose pauses the host waits out. Returns the requests of
     /// each piece.
     fn paused_load(rows_per_request: u64, quota: u64) -> Vec<u64> {
-        let sent = Arc::new(AtomicU64::new(0));
-        let counter = sent.clone();
-        let mut size = PieceSize::new(Some(Arc::new(move || Traffic {
-            requests: counter.load(Relaxed),
-            throttled: Duration::from_secs(counter.load(Relaxed) / quota),
-            ..Traffic::default()
-        })));
+        let (mut size, mut traffic) = (PieceSize::default(), Traffic::default());
         let (mut left, mut pieces) = (100_000, Vec::new());
         while left > 0 {
-            let rows = size.begin().min(left);
+            let rows = size.begin(Some(traffic)).min(left);
             let requests = rows.div_ceil(rows_per_request);
-            sent.fetch_add(requests, Relaxed);
+            traffic.requests += requests;
+            traffic.throttled = Duration::from_secs(traffic.requests / quota);
             pieces.push(requests);
-            size.delivered(rows);
+            size.delivered(rows, Some(traffic));
             left -= rows;
         }
         pieces
@@ -262,18 +241,18 @@ mod tests {
 
     #[test]
     fn rows_without_requests_do_not_enlarge_a_piece_beyond_a_small_quota() {
-        let mut size = PieceSize::new(Some(Arc::new(Traffic::default)));
+        let (mut size, traffic) = (PieceSize::default(), Traffic::default());
         let mut deliver = |mut left: u64| {
             while left > 0 {
-                let rows = size.begin().min(left);
-                size.delivered(rows);
+                let rows = size.begin(Some(traffic)).min(left);
+                size.delivered(rows, Some(traffic));
                 left -= rows;
             }
-            size.begin()
+            size.begin(Some(traffic))
         };
         assert_eq!(deliver(80), MIN_FACTOR);
         assert!(deliver(100_000) >= GROUP_ROWS);
         size.forget_free_rows();
-        assert_eq!(size.begin(), 1);
+        assert_eq!(size.begin(Some(traffic)), 1);
     }
 }
