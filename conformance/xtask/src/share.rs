@@ -60,7 +60,7 @@ pub const FULL: Share = Share {
 
 /// End-to-end tests that spend most of their time compiling a project or a component of their own.
 /// A default run includes one of the groups. Tests that share a build are in the same group.
-const COMPILING: [&[&str]; 4] = [
+const COMPILING: Groups = [
     &[
         "languages::first_sink::the_readme_leads_to",
         "languages::projects::a_new_c_sink",
@@ -68,37 +68,40 @@ const COMPILING: [&[&str]; 4] = [
     &[
         "languages::projects::a_rust_sink_that_does_not_compile",
         "kit::mistakes::the_same_sink_without_a_mistake",
-        "::cpp::",
     ],
     &[
-        "languages::first_sink::the_readme_of_a_new_project",
-        "languages::python::a_component_built_with_the_defaults",
-        "::zig::",
+        "::cpp::",
         "postgres_failures::a_sink_in_typescript",
         "kit::mistakes::one_mistake_is_not_told_under_other_names",
     ],
     &[
-        "languages::crashes::typescript::",
-        "languages::exactness::typescript::",
+        "languages::first_sink::the_readme_of_a_new_project",
+        "::zig::",
+    ],
+    &[
+        "languages::python::a_component_built_with_the_defaults",
         "languages::python::the_keyed_sink_example",
         "languages::projects::a_new_go_sink",
+    ],
+    &[
+        "languages::crashes::typescript::",
+        "languages::exactness::typescript::",
         "kit::sinks::the_sinks_in_other_languages",
         "events::matrix::",
     ],
 ];
 
 /// Large components that only the same group of [`COMPILING`] needs.
-const COMPONENTS: [&[&str]; 4] = [
+const COMPONENTS: Groups = [
     &[],
-    &["kv-cpp"],
-    &[
-        "plain-python",
-        "postgres-typescript",
-        "events-typescript",
-        "kv-zig",
-    ],
-    &["kv-typescript", "minimal-python", "matrix"],
+    &[],
+    &["kv-cpp", "postgres-typescript", "events-typescript"],
+    &["kv-zig"],
+    &["plain-python", "minimal-python"],
+    &["kv-typescript", "matrix"],
 ];
+
+type Groups = [&'static [&'static str]; 6];
 
 impl Share {
     /// Filters for the end-to-end tests that this run leaves to a full one.
@@ -111,7 +114,7 @@ impl Share {
         self.other_groups(COMPONENTS)
     }
 
-    fn other_groups(&self, groups: [&[&'static str]; 4]) -> Vec<&'static str> {
+    fn other_groups(&self, groups: Groups) -> Vec<&'static str> {
         // Not the remainder, by which these tests choose among their own cases.
         let chosen = self.rotation as usize * groups.len() / ROTATIONS as usize;
         let groups = groups.into_iter().enumerate();

@@ -52,6 +52,7 @@ pub fn test(share: &share::Share) -> Result<()> {
         if !share.is_full && std::env::var_os("E2E_SEED").is_none() {
             command.env("E2E_SEED", "1");
         }
+        command.envs(share.is_full.then_some(("E2E_FULL", "1")));
         process::run(command.args(arguments))
     };
     for target in ["sim", "postgres", "webhook", "resync"] {

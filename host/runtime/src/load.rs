@@ -164,7 +164,7 @@ fn load(
 /// in a service's state directory. Internal.
 #[doc(hidden)]
 pub fn new_engine(options: EngineOptions) -> Result<Engine, LoadError> {
-    match Engine::new(options.clone()) {
+    let engine = match Engine::new(options.clone()) {
         Err(LoadError::CacheDirectory { path, reason })
             if tempfile::tempfile_in(&path).is_err() =>
         {
@@ -176,7 +176,13 @@ pub fn new_engine(options: EngineOptions) -> Result<Engine, LoadError> {
             })
         }
         engine => engine,
+    };
+    // Optimising the interpreter in each test component would take minutes.
+    #[cfg(debug_assertions)]
+    if std::env::var_os("MZ_WASM_SINK_TEST_BASELINE").is_some() {
+        return engine.map(Engine::with_baseline_compiler);
     }
+    engine
 }
 
 fn component_limits(limits: &config::ComponentLimits) -> ComponentLimits {

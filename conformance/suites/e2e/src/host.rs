@@ -176,6 +176,7 @@ impl Host {
             .env(crate::API_KEY_VARIABLE, API_KEY)
             // The cache of compiled components, unless the configuration names another directory.
             .env("XDG_CACHE_HOME", programs::user_cache()?)
+            .envs(programs::baseline_compiler())
             // Each test sees only its own processes.
             .env("XDG_RUNTIME_DIR", folder)
             .env("XDG_STATE_HOME", folder.join("user-state"))

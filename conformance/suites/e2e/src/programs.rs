@@ -134,10 +134,17 @@ fn fill(cache: &Path, component: &Path) -> anyhow::Result<()> {
         .arg(component)
         .arg("--config")
         .arg(&config)
+        .envs(baseline_compiler())
         .output()?;
     let told = String::from_utf8_lossy(&output.stderr);
     ensure!(output.status.success(), "inspect failed: {told}");
     Ok(())
+}
+
+/// Returns the variable that makes a debug build compile large components quickly, as `test` and `dev` do.
+/// Only a full run optimises them.
+pub(crate) fn baseline_compiler() -> Option<(&'static str, &'static str)> {
+    (!crate::is_full()).then_some(("MZ_WASM_SINK_TEST_BASELINE", "1"))
 }
 
 /// Replaces the cache of the user who runs the program.

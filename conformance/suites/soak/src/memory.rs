@@ -127,6 +127,8 @@ fn open(name: &str, store: &Server) -> Result<PluginSink> {
         cache_dir: Some(e2e::cache(&component)?),
         ..EngineOptions::default()
     })?;
+    // The cache has optimised code only in a full run.
+    let engine = engine.with_baseline_compiler();
     let url = store.url();
     let http = HttpClient::new(HttpOptions {
         policy: HttpPolicy::parse(&[HttpGrant::to(&url)], &[])?,

@@ -54,7 +54,11 @@ fn the_contract_is_frozen() {
 #[tokio::test]
 #[ignore = "long-running"]
 async fn components_of_every_language_still_run() {
-    let engine = default_engine();
+    let mut engine = default_engine();
+    // Optimising the interpreters takes minutes.
+    if std::env::var_os("E2E_FULL").is_none() {
+        engine = engine.with_baseline_compiler();
+    }
     for (folder, version, keyed) in [("v0.1", "0.1.0", 7), ("v0.1.3", "0.1.3", 4)] {
         let mut described = Vec::new();
         for file in kept(folder) {

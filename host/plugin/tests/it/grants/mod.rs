@@ -347,7 +347,7 @@ async fn fetch_does_the_same() {
         cache_dir: Some(kept.join("e2e-cache/mz-wasm-sink/components")),
         ..EngineOptions::default()
     });
-    let engine = engine.expect("an engine");
+    let engine = engine.expect("an engine").with_baseline_compiler();
     let built = kept.with_file_name("guests/trouble-javascript.wasm");
     assert!(built.exists(), "run `cargo xtask guests` first");
     for table in &TABLES {
