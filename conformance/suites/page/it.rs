@@ -1,6 +1,7 @@
 //! The page with many sinks, some of which have names and errors that try to become HTML.
 #![allow(clippy::unwrap_used, reason = "only tests use it")]
 
+mod screenshots;
 mod states;
 
 use std::path::Path;
