@@ -58,10 +58,8 @@ pub struct ActionError {
     #[serde(flatten)]
     pub problem: Problem,
     /// `None` stands for 1.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub exit_code: Option<u8>,
     /// The problem's `detail`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub parts: Option<Box<Message>>,
 }
 
@@ -160,8 +158,7 @@ pub struct DeadLetterSummary {
     /// Whether the row is part of a snapshot.
     pub snapshot: bool,
     /// A hash that all dead letters of one row share. Only for callers who may discard them.
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub key: String,
+    pub key: Option<String>,
     /// The row's key by column, if it is known. Only for callers who may discard dead letters.
     pub row_key: Option<BTreeMap<String, Option<String>>>,
     /// The category of the rejection.
@@ -181,7 +178,7 @@ impl From<&Entry> for DeadLetterSummary {
             time: entry.change.time,
             op: entry.change.op.clone(),
             snapshot: entry.snapshot,
-            key: entry.key.clone(),
+            key: Some(entry.key.clone()).filter(|key| !key.is_empty()),
             row_key: entry.row_key(),
             category: entry.category.clone(),
             message: entry.message.clone(),
@@ -197,7 +194,7 @@ impl DeadLetterSummary {
             id: self.id.clone(),
             sink_id: self.sink_id.clone(),
             view: self.view.clone(),
-            key: self.key.clone(),
+            key: self.key.clone().unwrap_or_default(),
             category: self.category.clone(),
             message: self.message.clone(),
             change: Change {

@@ -175,7 +175,7 @@ async fn only_a_recovery_token_lets_a_tenant_recover_and_only_its_own_sinks() {
 async fn only_those_who_may_discard_dead_letters_see_their_keys() {
     let (router, _) = server();
     let with_key = json!({ "id": "1", "key": "hash", "row_key": { "k": "7" } });
-    let without = json!({ "id": "1" });
+    let without = json!({ "id": "1", "key": null, "row_key": null });
     for (token, expected) in [
         (OPS, &with_key),
         (RECOVERY, &with_key),
@@ -191,6 +191,15 @@ async fn only_those_who_may_discard_dead_letters_see_their_keys() {
         );
         assert_eq!(listed.await, Ok(json!([expected])), "{token}");
     }
+
+    let former_release = axum::middleware::map_request(async |mut request: Request<Body>| {
+        let agent = "mz-wasm-sink/0.1.7".parse().unwrap();
+        request.headers_mut().insert("user-agent", agent);
+        request
+    });
+    let (router, line) = (router.layer(former_release), "GET acme/a/dead-letters");
+    let listed = request(&router, LOOPBACK, STATUS, line, Body::empty()).await;
+    assert_eq!(listed, Ok(json!([{ "id": "1", "row_key": null }])));
 }
 
 #[tokio::test]

@@ -134,7 +134,7 @@ fn to_json(entry: &DeadLetterSummary) -> Value {
         "mz_timestamp": entry.time.to_string(),
         "op": entry.op,
         "snapshot": entry.snapshot,
-        "key": Some(&entry.key).filter(|key| !key.is_empty()),
+        "key": entry.key,
         "row_key": entry.row_key,
         "category": entry.category,
         "message": entry.message,
