@@ -1,4 +1,4 @@
-//! What an operator has added to an index, when a snapshot replaces that index.
+//! Keeps or names an operator's aliases, settings and fields when a snapshot replaces their index.
 //!
 //! | added | in the new index |
 //! | --- | --- |

@@ -222,7 +222,7 @@ mod tests {
             columns: vec![column("k"), column("o")],
             key: vec![0],
         };
-        let tables = tables(&config, &[], &[view]).expect("a table");
+        let tables = tables(&config, &[], &[view], &mut Default::default());
         let mut items = vec![json!({ "index": { "status": 201 } }); stored];
         items.push(json!({ "index": { "status": 400, "error": error } }));
         let response = Response {

@@ -23,15 +23,8 @@ const MAX_LOOKS: usize = 5;
 pub(crate) struct Obstacles {
     /// Whether the index of a view cannot be used any more.
     pub(crate) has_unusable_index: bool,
-    /// Those indices, and the aliases that also belong to an index that this sink did not create.
-    findings: Findings,
-}
-
-impl Obstacles {
-    /// The error to report, if there is an obstacle.
-    pub(crate) fn error(&self) -> Option<Error> {
-        self.findings.clone().finish().err()
-    }
+    /// The unusable indices, and the aliases that also belong to an index that this sink did not create.
+    pub(crate) findings: Findings,
 }
 
 /// The type of a field in a mapping.
@@ -48,7 +41,7 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
         for _ in 0..MAX_LOOKS {
             let active = self.control.incarnations().active;
             self.obstacles = self.look(&active)?;
-            if self.obstacles.error().is_none() {
+            if self.obstacles.findings.is_empty() {
                 break;
             }
             // Another worker may have replaced the indices since the document was read.
@@ -57,11 +50,11 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
                 break;
             }
         }
-        match (self.control.stored(), self.obstacles.error()) {
-            (Some(_), _) => Ok(()),
-            (None, Some(obstacle)) => Err(obstacle),
-            (None, None) => self.tell_leftovers(),
+        if self.control.stored().is_some() {
+            return Ok(());
         }
+        self.obstacles.findings.refuse(self.client.host())?;
+        self.tell_leftovers()
     }
 
     fn look(&self, active: &[Option<String>]) -> Result<Obstacles, Error> {
@@ -80,7 +73,7 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
             taken.extend(behind.foreign.map(|foreign| self.taken(view, &foreign)));
         }
         for error in taken {
-            found.findings.add::<()>(Err(error));
+            found.findings.extend(error);
         }
         Ok(found)
     }

@@ -137,30 +137,31 @@ impl Table {
     }
 }
 
-/// Builds all tables; an error when the configuration names a column that no view has.
+/// Builds all tables. They are complete only if nothing is added to `findings`.
 pub(crate) fn tables(
     config: &Config,
     transforms: &[Transform],
     views: &[View],
-) -> Result<Vec<Table>, Error> {
+    findings: &mut Findings,
+) -> Vec<Table> {
     if views.is_empty() {
-        return Err(invalid("the sink has no view"));
+        findings.extend(invalid("the sink has no view"));
+        return Vec::new();
     }
-    let mut findings = Findings::default();
     findings.add(check_names("routing", &config.routing, views));
     let tables = views
         .iter()
         .filter_map(|view| findings.add(table(config, transforms, view)));
     let tables = tables.collect();
-    if findings.clone().finish().is_err() {
+    if !findings.is_empty() {
         let is_computed = |name: &&String| transforms.iter().any(|it| it.attribute == **name);
-        findings.add(unknown_columns(config, views, is_computed));
+        findings.extend(unknown_columns(config, views, is_computed));
     }
-    findings.finish().map(|()| tables)
+    tables
 }
 
-/// Refuses settings for unknown columns. A deployed sink only warns, because columns come and go.
-pub(crate) fn check_column_settings(config: &Config, tables: &[Table]) -> Result<(), Error> {
+/// Finds settings for unknown columns. A deployed sink only warns, because columns come and go.
+pub(crate) fn check_column_settings(config: &Config, tables: &[Table]) -> Findings {
     let view = |table: &Table| View {
         name: table.view.clone(),
         columns: table.columns.clone(),
@@ -173,7 +174,7 @@ fn unknown_columns(
     config: &Config,
     views: &[View],
     is_computed: impl Fn(&&String) -> bool,
-) -> Result<(), Error> {
+) -> Findings {
     let copies = Vec::from_iter(config.fields.values().flat_map(copy_targets));
     let is_copy = |name: &str| {
         copies
@@ -187,7 +188,7 @@ fn unknown_columns(
     for (setting, name) in settings.filter(|(_, name)| !is_computed(name)) {
         findings.add(check_names(setting, [name], views));
     }
-    findings.finish()
+    findings
 }
 
 /// The fields that a definition names in `copy_to`.
@@ -211,7 +212,7 @@ fn add_copy_targets(config: &Config, view: &View, properties: &mut Map<String, V
     }
 }
 
-fn table(config: &Config, transforms: &[Transform], view: &View) -> Result<Table, Error> {
+fn table(config: &Config, transforms: &[Transform], view: &View) -> Result<Table, Findings> {
     let embedders = Embedder::of_view(transforms, view)?;
     let (of_view, view) = (view.columns.len(), &with_columns(view, &embedders)?);
     let id = TextKey::new(view, &view.key, MAX_ID_LEN).ok_or_else(|| {
@@ -230,11 +231,11 @@ fn table(config: &Config, transforms: &[Transform], view: &View) -> Result<Table
         if let Some(why) = problem(name, is_taken) {
             // A JSON string is also a valid TOML string.
             let key = json!(column.name);
-            findings.add::<()>(Err(invalid(format!(
+            findings.extend(invalid(format!(
                 "column `{}` of `{}` would become the field `{name}`, {why}: set \
                  `rename = {{ {key} = \"another_name\" }}`",
                 column.name, view.name
-            ))));
+            )));
         }
         let given = view.setting(column, |name| config.fields.get(name));
         let value_type = view.value_type(column);
@@ -242,10 +243,10 @@ fn table(config: &Config, transforms: &[Transform], view: &View) -> Result<Table
         let definition = match given {
             Some(given) if given.contains_key("type") => Value::Object(given.clone()),
             Some(_) => {
-                findings.add::<()>(Err(invalid(format!(
+                findings.extend(invalid(format!(
                     "`fields` has a definition without a `type` for column `{}` of `{}`",
                     column.name, view.name
-                ))));
+                )));
                 continue;
             }
             None if index >= of_view => json!({ "type": "keyword", "index": false }),

@@ -14,6 +14,7 @@ use crate::config::{Config, Refresh};
 use crate::control::{Document, START_AGAIN};
 use crate::examine::Obstacles;
 use crate::fields::{self, Table};
+use crate::findings::Findings;
 use crate::readers::{add_rows_alias, rows_alias};
 use crate::requests::Owner;
 use crate::restores::{IndexState, Written};
@@ -98,10 +99,10 @@ impl<H: Http + Clock + Log> Sink for OpenSearch<H> {
     /// Before the first write, this fails if writing cannot resume from the checkpoint. `open` does
     /// not fail, so that an operator can still reset or retire the sink.
     fn checkpoint(&mut self) -> Result<Option<String>, Error> {
-        match self.obstacles.error() {
-            Some(obstacle) if self.purpose == Purpose::Nothing => Err(obstacle),
-            _ => convergent::checkpoint(self),
+        if self.purpose == Purpose::Nothing {
+            self.obstacles.findings.refuse(self.client.host())?;
         }
+        convergent::checkpoint(self)
     }
 
     fn write<B: Batch>(
@@ -320,9 +321,12 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
         let control = config.control_index();
         let names = aliases.iter();
         let names = names.map(|alias| Names::new(alias, &control, &sink_id));
+        let mut findings = Findings::default();
+        let tables = fields::tables(&config, transforms, &views, &mut findings);
+        findings.refuse(client.host())?;
         let mut sink = OpenSearch {
             client,
-            tables: fields::tables(&config, transforms, &views)?,
+            tables,
             names: names.collect(),
             aliases,
             owner: Owner {
@@ -345,12 +349,11 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
         sink.read_control()?;
         sink.examine()?;
         let stored = sink.control.text().map(str::to_owned);
-        if let Err(error) = fields::check_column_settings(&sink.config, &sink.tables) {
-            if StoredView::all(stored.as_deref()).is_empty() {
-                return Err(error);
-            }
-            sink.client.host().log(Level::Warn, &error.to_string(), &[]);
+        let unknown = fields::check_column_settings(&sink.config, &sink.tables);
+        if StoredView::all(stored.as_deref()).is_empty() {
+            unknown.refuse(sink.client.host())?;
         }
+        unknown.report(sink.client.host(), Level::Warn);
         Ok((sink, stored))
     }
 

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use mz_sink_guest::Error;
 use mz_sink_guest::embeddings::check_secret_name;
 #[doc(inline)]
 pub use mz_sink_guest::embeddings::{Element, Transform};
 use mz_sink_guest::wording::check_range;
 pub(crate) use mz_sink_guest::wording::invalid;
+use mz_sink_guest::{Error, Level, Log};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -169,8 +169,8 @@ pub struct FullTextOptions {
     /// The length of the longest token that is indexed, in bytes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_token_length: Option<u32>,
-    // Collected, because the error of an untagged enum would not name them.
-    #[serde(flatten, skip_serializing)]
+    // turbopuffer may have options that are newer than this sink, so they are sent as they are.
+    #[serde(flatten)]
     unknown: BTreeMap<String, serde_json::Value>,
 }
 
@@ -259,22 +259,29 @@ impl Config {
         if let Some(encryption) = &self.encryption {
             encryption.check()?;
         }
-        for (column, index) in &self.full_text_search {
-            if let FullText::Options(options) = index
-                && let Some(name) = options.unknown.keys().next()
-            {
-                return Err(invalid(format!(
-                    "`full_text_search` has the unknown option `{name}` for `{column}`: use `language`, \
-                     `stemming`, `remove_stopwords`, `case_sensitive`, `ascii_folding`, `tokenizer`, \
-                     `max_token_length`, `k1`, `b` or `k3`"
-                )));
-            }
-        }
         check_secret_name("api_key_secret", &self.api_key_secret)?;
         for transform in &self.transforms {
             transform.check(Some(NATIVE_ENDPOINT))?;
         }
         self.base_url().map(drop)
+    }
+
+    /// Warns of each full-text option that may be misspelled, because turbopuffer might ignore it.
+    pub(crate) fn warn_of_unknown_options(&self, host: &impl Log) {
+        for (column, index) in &self.full_text_search {
+            let FullText::Options(options) = index else {
+                continue;
+            };
+            for name in options.unknown.keys() {
+                let message = format!(
+                    "`full_text_search` has the unknown option `{name}` for `{column}`, which is sent as it \
+                     is; check its spelling. The known options are `language`, `stemming`, \
+                     `remove_stopwords`, `case_sensitive`, `ascii_folding`, `tokenizer`, \
+                     `max_token_length`, `k1`, `b` and `k3`"
+                );
+                host.log(Level::Warn, &message, &[("mz:finding", "")]);
+            }
+        }
     }
 
     /// Without a slash at the end.

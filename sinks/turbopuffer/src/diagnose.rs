@@ -28,8 +28,8 @@ impl<H: Http + Clock + Log> Diagnose for Turbopuffer<H> {
         match self.add_refused_options(&scratch, &mut findings) {
             Ok(()) => {}
             Err(trouble) if trouble.is_forbidden() => warnings.push(format!(
-                "the options in `schema` were not checked, because the API key may not create and delete \
-                 the empty namespace `{scratch}`"
+                "the options in `schema` and `full_text_search` were not checked, because the API key may \
+                 not create and delete the empty namespace `{scratch}`"
             )),
             Err(trouble) => return Err(trouble.of_idempotent()),
         }
@@ -37,7 +37,7 @@ impl<H: Http + Clock + Log> Diagnose for Turbopuffer<H> {
         match self.client.declare(&scratch, &self.tables[0]) {
             Ok(_) | Err(Trouble::NoNamespace(_)) => {}
             // The findings already name the attributes.
-            Err(trouble) if is_refusal(&trouble) && findings.clone().finish().is_err() => {}
+            Err(trouble) if is_refusal(&trouble) && !findings.is_empty() => {}
             Err(trouble) if trouble.is_forbidden() => {
                 return Err(Error::permanent(
                     "forbidden",
@@ -49,12 +49,11 @@ impl<H: Http + Clock + Log> Diagnose for Turbopuffer<H> {
         for transform in &self.config.transforms {
             if transform.endpoint != NATIVE_ENDPOINT {
                 match mz_sink_guest::embeddings::check_service(self.client.host(), transform) {
-                    Err(error @ Error::Permanent(_)) => drop(findings.add::<()>(Err(error))),
+                    Err(error @ Error::Permanent(_)) => findings.extend(error),
                     checked => checked?,
                 }
             }
         }
-        findings.finish()?;
         for (view, table) in self.tables.iter().enumerate() {
             warnings.extend(self.snapshot_warnings(view));
             warnings.extend(self.schema_warning(&table.view)?);
@@ -69,7 +68,14 @@ impl<H: Http + Clock + Log> Diagnose for Turbopuffer<H> {
             ),
             Err(trouble) => return Err(trouble.of_idempotent()),
         }
-        Ok(warnings)
+        if !findings.is_empty() {
+            // An error cannot carry the warnings.
+            for warning in &warnings {
+                let host = self.client.host();
+                host.log(Level::Warn, warning, &[("mz:finding", "")]);
+            }
+        }
+        findings.refuse(self.client.host()).map(|()| warnings)
     }
 }
 
@@ -86,7 +92,7 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
         narrower.chain(self.added_settings(view)).collect()
     }
 
-    /// Adds a finding for each attribute whose options from `schema` turbopuffer refuses.
+    /// Adds a finding for each attribute whose configured options turbopuffer refuses.
     fn add_refused_options(&self, scratch: &str, findings: &mut Findings) -> Result<(), Trouble> {
         for table in &self.tables {
             for attribute in &table.customized {
@@ -97,7 +103,7 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
         Ok(())
     }
 
-    /// Returns the error if turbopuffer refuses an attribute's options from `schema`. It validates only
+    /// Returns the error if turbopuffer refuses an attribute's configured options. It validates only
     /// a schema that it applies, so this creates the empty namespace `scratch`, and deletes it again.
     fn refusal_of_options(
         &self,

@@ -1,29 +1,54 @@
-//! Collects the problems of all views and columns, so that one inspection reports them together.
+//! Collects the problems of all views and columns, so that one inspection reports each of them.
 
-use mz_sink_guest::{Error, Failure};
+use mz_sink_guest::{Error, Failure, Level, Log};
 
-/// The permanent errors found so far, as one error with the code of the first.
-#[derive(Debug, Default, Clone)]
-pub(crate) struct Findings(Option<Failure>);
+/// The permanent errors found so far, without repeats.
+#[derive(Debug, Default)]
+pub(crate) struct Findings(Vec<Failure>);
 
 impl Findings {
-    /// Adds the error of `result`, if it has one.
-    pub(crate) fn add<T>(&mut self, result: Result<T, Error>) -> Option<T> {
-        let failure = match result {
-            Ok(value) => return Some(value),
-            Err(Error::Permanent(failure)) => failure,
-            Err(other) => Failure::new("invalid-config", other.to_string()),
-        };
-        match &mut self.0 {
-            None => self.0 = Some(failure),
-            Some(all) if all.message.contains(&failure.message) => {}
-            Some(all) => all.message += &format!(". Also, {}", failure.message),
-        }
-        None
+    /// Adds the errors of `result`, if it has any.
+    pub(crate) fn add<T>(&mut self, result: Result<T, impl Into<Self>>) -> Option<T> {
+        result.map_err(|errors| self.extend(errors)).ok()
     }
 
-    /// Fails if there are any findings.
-    pub(crate) fn finish(self) -> Result<(), Error> {
-        self.0.map(Error::Permanent).map_or(Ok(()), Err)
+    pub(crate) fn extend(&mut self, errors: impl Into<Self>) {
+        for failure in errors.into().0 {
+            if self.0.iter().all(|known| known.message != failure.message) {
+                self.0.push(failure);
+            }
+        }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Fails with all findings, if there are any.
+    pub(crate) fn finish(self) -> Result<(), Self> {
+        if self.is_empty() { Ok(()) } else { Err(self) }
+    }
+
+    /// Reports each finding as an error, and fails with the first.
+    pub(crate) fn refuse(&self, host: &impl Log) -> Result<(), Error> {
+        self.report(host, Level::Error);
+        let first = self.0.first().cloned();
+        first.map(Error::Permanent).map_or(Ok(()), Err)
+    }
+
+    /// Passes each finding to the host; see "Diagnostics" in `wit/README.md`.
+    pub(crate) fn report(&self, host: &impl Log, level: Level) {
+        for failure in &self.0 {
+            host.log(level, &failure.message, &[("mz:finding", "")]);
+        }
+    }
+}
+
+impl From<Error> for Findings {
+    fn from(error: Error) -> Self {
+        Self(vec![match error {
+            Error::Permanent(failure) => failure,
+            other => Failure::new("invalid-config", other.to_string()),
+        }])
     }
 }

@@ -1,6 +1,8 @@
 //! The documents of each view: their id, their attributes, and the schema that is sent with every
 //! write.
 
+use std::collections::BTreeSet;
+
 use mz_sink_guest::convergent::TextKey;
 use mz_sink_guest::embeddings::Embedder;
 use mz_sink_guest::text::Type;
@@ -82,8 +84,8 @@ pub(crate) struct Table {
     pub(crate) attributes: Vec<Attribute>,
     /// The schema as a JSON object, as it is written into requests.
     pub(crate) schema: String,
-    /// The attributes that have options from the setting `schema`.
-    pub(crate) customized: Vec<String>,
+    /// The attributes that have options from the settings `schema` or `full_text_search`.
+    pub(crate) customized: BTreeSet<String>,
     /// The attributes whose `embed` in `schema` overrides what `transforms` says.
     overridden_embeds: Vec<String>,
     /// How the distance between two vectors is computed; `None` when documents have no vectors.
@@ -124,12 +126,12 @@ impl Table {
     }
 }
 
-/// Builds all tables; an error when the configuration names a column that no view has.
-pub(crate) fn tables(config: &Config, views: &[View]) -> Result<Vec<Table>, Error> {
+/// Builds all tables. They are complete only if nothing is added to `findings`.
+pub(crate) fn tables(config: &Config, views: &[View], findings: &mut Findings) -> Vec<Table> {
     if views.is_empty() {
-        return Err(invalid("the sink has no view"));
+        findings.extend(invalid("the sink has no view"));
+        return Vec::new();
     }
-    let mut findings = Findings::default();
     for source in config.transforms.iter().flat_map(|t| &t.sources) {
         findings.add(check_names("transforms.sources", [source], views));
     }
@@ -137,19 +139,15 @@ pub(crate) fn tables(config: &Config, views: &[View]) -> Result<Vec<Table>, Erro
         .iter()
         .filter_map(|view| findings.add(table(config, view)));
     let tables = Vec::from_iter(tables);
-    if findings.clone().finish().is_err() {
-        findings.add(check_column_settings(config, views, &tables));
+    if !findings.is_empty() {
+        findings.extend(check_column_settings(config, views, &tables));
     }
-    findings.finish().map(|()| tables)
+    tables
 }
 
-/// Refuses settings for unknown columns, and an `embed` that overrides a transform. A deployed sink only
+/// Finds settings for unknown columns, and an `embed` that overrides a transform. A deployed sink only
 /// warns, because columns come and go, and because its stored vectors come from that `embed`.
-pub(crate) fn check_column_settings(
-    config: &Config,
-    views: &[View],
-    tables: &[Table],
-) -> Result<(), Error> {
+pub(crate) fn check_column_settings(config: &Config, views: &[View], tables: &[Table]) -> Findings {
     let is_column = |name: &&String| config.transforms.iter().all(|t| t.attribute != **name);
     let settings = [
         ("filterable", Vec::from_iter(&config.filterable)),
@@ -167,16 +165,16 @@ pub(crate) fn check_column_settings(
     }
     for table in tables {
         for attribute in &table.overridden_embeds {
-            findings.add::<()>(Err(invalid(format!(
+            findings.extend(invalid(format!(
                 "`schema` overrides `embed` of the attribute `{attribute}` of `{}`: use `transforms`",
                 table.view
-            ))));
+            )));
         }
     }
-    findings.finish()
+    findings
 }
 
-fn table(config: &Config, view: &View) -> Result<Table, Error> {
+fn table(config: &Config, view: &View) -> Result<Table, Findings> {
     let value_types = view.columns.iter().map(|column| view.value_type(column));
     let value_types: Option<Vec<_>> = value_types.collect();
     let id = ids::rule(config, view)?;
@@ -335,7 +333,8 @@ fn table(config: &Config, view: &View) -> Result<Table, Error> {
                     "a transform writes the attribute `{name}` of `{}`, which is already in \
                      use: give it another name, or rename the column",
                     view.name
-                )));
+                ))
+                .into());
             }
         }
     }
@@ -363,7 +362,7 @@ fn table(config: &Config, view: &View) -> Result<Table, Error> {
     let of_transforms = transforms
         .iter()
         .filter_map(|t| config.schema.get_key_value(&t.settings.attribute));
-    let (mut customized, mut overridden_embeds) = (Vec::new(), Vec::new());
+    let (mut customized, mut overridden_embeds) = (BTreeSet::new(), Vec::new());
     for (name, own) in options
         .into_iter()
         .chain(of_transforms.map(|(name, own)| (name.clone(), own)))
@@ -374,8 +373,11 @@ fn table(config: &Config, view: &View) -> Result<Table, Error> {
         {
             overridden_embeds.push(name.clone());
         }
-        customized.push(name);
+        customized.insert(name);
     }
+    let has_text_options = |(_, entry): &(&String, &Value)| entry["full_text_search"].is_object();
+    let with_text_options = schema.iter().filter(has_text_options);
+    customized.extend(with_text_options.map(|(name, _)| name.clone()));
     findings.finish()?;
     if embedded_columns.len() > MAX_EMBEDDED {
         return Err(invalid(format!(
@@ -383,13 +385,14 @@ fn table(config: &Config, view: &View) -> Result<Table, Error> {
              transform, or give it another `endpoint`",
             view.name,
             embedded_columns.len()
-        )));
+        )).into());
     }
     if !embedded_columns.is_empty() && schema.insert(EMPTY_TEXTS.into(), json!("uint")).is_some() {
         return Err(invalid(format!(
             "native embeddings need the attribute `{EMPTY_TEXTS}` of `{}`: rename the column",
             view.name
-        )));
+        ))
+        .into());
     }
     let rounds_key = attributes
         .iter()
@@ -409,7 +412,8 @@ fn table(config: &Config, view: &View) -> Result<Table, Error> {
             view.name,
             schema.len(),
             placeholders.len()
-        )));
+        ))
+        .into());
     }
     let tenant_column = template::parse(&config.namespace).and_then(|it| it.column_of(view).ok());
     Ok(Table {

@@ -13,6 +13,7 @@ use mz_sink_guest::{
 use crate::checkpoint::ControlDocument;
 use crate::client::{Client, Trouble};
 use crate::config::Config;
+use crate::findings::Findings;
 use crate::incarnation;
 use crate::inventory::Inventory;
 use crate::pointers::Pointers;
@@ -76,9 +77,13 @@ impl<H: Http + Clock + Log> Sink for Turbopuffer<H> {
         let unroutable = views
             .iter()
             .find_map(|view| template.as_ref()?.column_of(view).err());
+        let (client, mut findings) = (Client::new(host, &config)?, Findings::default());
+        config.warn_of_unknown_options(client.host());
+        let tables = schema::tables(&config, &views, &mut findings);
+        findings.refuse(client.host())?;
         let mut sink = Turbopuffer {
-            client: Client::new(host, &config)?,
-            tables: schema::tables(&config, &views)?,
+            client,
+            tables,
             names: names.collect(),
             control: Control::new(views.len()),
             document: ControlDocument::new(
@@ -113,13 +118,16 @@ impl<H: Http + Clock + Log> Sink for Turbopuffer<H> {
         let stored = convergent::open(&mut sink)?;
         sink.warn_of_unapplied_settings();
         sink.lost_source = lost_source(&sink.config.transforms, &views, sink.control.text());
-        let unknown = schema::check_column_settings(&sink.config, &views, &sink.tables).err();
-        if let Some(error) = sink.unroutable.clone().or(unknown) {
-            if StoredView::all(stored.as_deref()).is_empty() {
-                return Err(error);
-            }
-            sink.client.host().log(Level::Warn, &error.to_string(), &[]);
+        findings.add(sink.unroutable.clone().map_or(Ok(()), Err));
+        findings.extend(schema::check_column_settings(
+            &sink.config,
+            &views,
+            &sink.tables,
+        ));
+        if StoredView::all(stored.as_deref()).is_empty() {
+            findings.refuse(sink.client.host())?;
         }
+        findings.report(sink.client.host(), Level::Warn);
         Ok((sink, stored))
     }
 

@@ -9,6 +9,43 @@ use crate::schema::Schema;
 use crate::store::Namespace;
 use crate::value::{Id, Value};
 
+/// The values of `Language` and `Tokenizer` in the official clients.
+const LANGUAGES: &str = "arabic danish dutch english finnish french german greek hungarian italian \
+                         norwegian portuguese romanian russian spanish swedish tamil turkish";
+const TOKENIZERS: &str = "pre_tokenized_array word_v0 word_v1 word_v2 word_v3 word_v4";
+
+/// Refuses the values of `full_text_search` that the official clients' types or the documentation rule out.
+pub(crate) fn check_options(setting: &Json, is_array: bool) -> Result<()> {
+    let options = match setting {
+        Json::Object(options) => options,
+        Json::Null | Json::Bool(_) => return Ok(()),
+        _ => {
+            return Err(Refusal::shape(
+                "full_text_search must be a boolean or a map",
+            ));
+        }
+    };
+    for (name, value) in options.iter().filter(|(_, value)| !value.is_null()) {
+        let is_one_of = |all: &str| all.split(' ').any(|known| value == known);
+        let is_valid = match name.as_str() {
+            "language" => is_one_of(LANGUAGES),
+            "tokenizer" => is_one_of(TOKENIZERS) && (is_array || value != "pre_tokenized_array"),
+            "max_token_length" => matches!(value.as_u64(), Some(1..=254)),
+            "k1" | "b" | "k3" => value.is_number(),
+            "stemming" | "remove_stopwords" | "case_sensitive" | "ascii_folding" => {
+                value.is_boolean()
+            }
+            _ => true,
+        };
+        if !is_valid {
+            return Err(Refusal::shape(format_args!(
+                "invalid value {value} for the full_text_search option `{name}`"
+            )));
+        }
+    }
+    Ok(())
+}
+
 /// The documents that match at least one word.
 type Scores<'a> = HashMap<&'a Id, f64>;
 

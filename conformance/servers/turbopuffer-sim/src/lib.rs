@@ -40,6 +40,7 @@
 //! | a patch of an attribute with `embed`; a row with neither its text nor its vector | 400 |
 //! | native embeddings | a function of the text, for any model; `embed.attribute` is required |
 //! | BM25 | words are runs of letters and digits; no stemming, stop words or ASCII folding |
+//! | an option of `full_text_search` | 422 for an invalid value; an unknown option is stored |
 //! | counts in metadata | they lag, as the real ones do: each request gets those at the time of the previous one |
 //! | `limit` in a multi-query without `rerank_by` | 400 |
 //! | `rerank_by` without `limit` | every row of every query |

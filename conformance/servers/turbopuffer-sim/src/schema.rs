@@ -339,6 +339,7 @@ impl Schema {
                     ty.name()
                 )));
             }
+            crate::bm25::check_options(full_text, matches!(ty, Type::Array(_)))?;
             if on && known.is_none() {
                 attribute.filterable = false;
             }

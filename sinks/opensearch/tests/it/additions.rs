@@ -1,4 +1,4 @@
-//! What an operator adds to an index survives a snapshot, or is named.
+//! An operator's additions to an index survive a snapshot, or are named.
 
 use std::time::Duration;
 

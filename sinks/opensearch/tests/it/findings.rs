@@ -1,9 +1,16 @@
-//! One inspection reports every problem, and accepts what the server accepts.
+//! The sink reports every problem at once, and accepts what the server accepts.
 
 use mz_sink_guest::{ColumnType, ReadBack, Sink};
 use serde_json::{Value, json};
 
 use crate::support::{Search, Worker, chunk, told, typed, view};
+
+/// The log lines with which the sink has reported findings.
+fn reported(search: &Search) -> Vec<String> {
+    let mut lines = search.net.logged.take();
+    lines.retain(|line| line.contains("mz:finding"));
+    lines
+}
 
 #[test]
 fn every_unusable_column_of_every_view_is_named_with_advice_that_works() {
@@ -14,15 +21,20 @@ fn every_unusable_column_of_every_view_is_named_with_advice_that_works() {
         typed("b", &["k", "mz_timestamp"].map(text)),
     ];
     let settings = json!({ "fields": { "typo": { "type": "long" } } });
-    let (.., message) = told(search.open(&settings, &views).err().unwrap());
-    for finding in [
+    let (.., first) = told(search.open(&settings, &views).err().unwrap());
+    let findings = reported(&search);
+    let names = [
         "`_id` of `a`",
         "`x.y` of `a`",
         "`mz_timestamp` of `b`",
         "`typo`",
-    ] {
-        assert!(message.contains(finding), "{finding}: {message}");
+    ];
+    assert_eq!(findings.len(), names.len(), "{findings:?}");
+    for (finding, name) in findings.iter().zip(names) {
+        assert!(finding.contains(name), "{name}: {finding}");
     }
+    assert!(findings[0].starts_with(&first), "{first}");
+    let message = findings.concat();
     let columns = message
         .split("`rename = { \"")
         .skip(1)
@@ -47,7 +59,10 @@ fn every_changed_type_of_every_view_is_named() {
         .unwrap();
     let changed = json!({ "fields": { "k": { "type": "keyword" }, "v": { "type": "keyword" } } });
     let (mut sink, _) = search.open(&changed, &views).unwrap();
-    let (.., message) = told(sink.checkpoint().unwrap_err());
+    sink.checkpoint().unwrap_err();
+    let findings = reported(&search);
+    assert_eq!(findings.len(), 2, "{findings:?}");
+    let message = findings.concat();
     for (finding, count) in [
         ("field `k`", 2),
         ("field `v`", 2),

@@ -11,7 +11,7 @@ pub(crate) const FIX_THE_CAUSE: &str =
 
 /// Advice for a rejected schema that has the operator's own options.
 pub(crate) const CHECK_SCHEMA: &str =
-    "If an attribute's options are at fault, correct them in `schema`";
+    "If an attribute's options are at fault, correct them in `schema` or `full_text_search`";
 
 /// Advice for a request that reached no endpoint of the API.
 pub(crate) const CHECK_BASE_URL: &str = "Check `base_url`, which must not end in `/v1` or `/v2`";

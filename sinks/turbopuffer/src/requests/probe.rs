@@ -53,7 +53,7 @@ impl<H: Http + Clock + Log> Writes<'_, H> {
             );
             return Err(Error::permanent("schema-conflict", message).into());
         }
-        let is_option_suspected = declared.is_err() && !self.config.schema.is_empty();
+        let is_option_suspected = declared.is_err() && !table.customized.is_empty();
         let advice = if is_option_suspected {
             CHECK_SCHEMA
         } else {

@@ -2,7 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "only tests use it")]
 
 use mz_sink_guest::testing::ChunkBatch;
-use mz_sink_guest::{Error, Failure, Sink};
+use mz_sink_guest::{ColumnType, Error, Failure, Sink, Values};
 use serde_json::{Value, json};
 use turbopuffer_sim::Account;
 
@@ -49,6 +49,23 @@ fn worlds() -> [World; 3] {
         World::embedding(SERVICE),
         World::embedding("turbopuffer"),
     ]
+}
+
+#[test]
+fn a_null_key_is_a_dead_letter_that_names_its_column_and_a_remedy() {
+    let mut world = World::new(json!({}));
+    let text = |name| (name, ColumnType::Text);
+    world.view = view("v", 1, &["region", "title"].map(text));
+    let regions = with_nulls(0b01, Values::texts(["north", ""]));
+    let mut batch = as_snapshot(changes(vec![regions, full(Values::texts(["a", "b"]))], 2));
+    world.run(&mut batch).unwrap();
+    assert_eq!((rejected(&batch), titles(&world)), (vec![1], json!(["a"])));
+    assert_eq!(batch.rejected[0].category, "null-key");
+    assert_eq!(
+        batch.rejected[0].message,
+        "the key column `region` of `v` is NULL, so the row has no document id; replace NULL in the \
+         view, for example with COALESCE"
+    );
 }
 
 #[test]

@@ -46,6 +46,16 @@ fn with_column(sql: &str, settings: Value) -> World {
     world
 }
 
+/// Checks that the sink has reported one finding with each of these texts since the last call.
+#[track_caller]
+fn assert_findings(world: &World, expected: &[&str]) {
+    let findings = world.findings.take();
+    assert_eq!(findings.len(), expected.len(), "{findings:?}");
+    for (finding, text) in findings.iter().zip(expected) {
+        assert!(finding.contains(text), "{text}: {finding}");
+    }
+}
+
 /// Loads a snapshot, and returns its batch.
 fn load(world: &World, values: &[&str]) -> ChunkBatch {
     let mut batch = as_snapshot(rows_at(100, values));
@@ -305,20 +315,9 @@ fn check_names_every_attribute_whose_options_are_refused_and_leaves_nothing() {
     );
     world.settings["schema"] =
         json!({"title": {"glbo": true}, "n": {"regex": true}, "meaning": {"ann": true}});
-    let error = world
-        .open(view.clone())
-        .0
-        .diagnose()
-        .unwrap_err()
-        .to_string();
-    for (finding, is_named) in [
-        ("`title` of `v`", true),
-        ("`n` of `v`", true),
-        ("in `schema`", true),
-        ("`meaning`", false),
-    ] {
-        assert_eq!(error.contains(finding), is_named, "{finding}: {error}");
-    }
+    let error = world.open(view.clone()).0.diagnose().unwrap_err();
+    assert!(error.to_string().contains("in `schema`"), "{error}");
+    assert_findings(&world, &["`n` of `v`", "`title` of `v`"]);
     world.settings["schema"] = json!({"title": {"glob": true}, "meaning": {"ann": true}});
     assert_eq!(world.open(view).0.diagnose().unwrap(), [""; 0]);
     assert_eq!(world.namespaces(), [""; 0]);
@@ -335,18 +334,40 @@ fn every_unusable_column_is_named_and_embed_is_left_to_transforms() {
         config: config(world.settings.clone()),
         views: vec![titled(), view("w", 1, &["k", "deleted", "$x"].map(text))],
     };
-    let error = Turbopuffer::open(&world, context)
-        .err()
-        .unwrap()
-        .to_string();
-    for finding in [
-        "`title` of `v`: use `transforms`",
+    assert!(Turbopuffer::open(&world, context).is_err());
+    let expected = [
         "`deleted` of `w`",
         "`$x` of `w`",
         "`typo`",
+        "`title` of `v`: use `transforms`",
+    ];
+    assert_findings(&world, &expected);
+}
+
+#[test]
+fn turbopuffer_judges_the_options_of_a_full_text_index_in_check() {
+    let mut world = World::new(json!({}));
+    for options in [
+        json!({"language": "klingon"}),
+        json!({"tokenizer": "word"}),
+        json!({"tokenizer": "pre_tokenized_array"}),
+        json!({"max_token_length": 255}),
     ] {
-        assert!(error.contains(finding), "{finding}: {error}");
+        world.settings["full_text_search"] = json!({"title": options});
+        let error = world.open(titled()).0.diagnose().unwrap_err().to_string();
+        assert!(error.contains("`full_text_search`"), "{options}: {error}");
+        assert_findings(&world, &["`title` of `v`"]);
     }
+    assert_eq!(world.namespaces(), [""; 0]);
+
+    let options = json!({"language": "tamil", "max_token_length": 254, "k2": 1});
+    world.settings["full_text_search"] = json!({"title": options});
+    assert_eq!(world.open(titled()).0.diagnose().unwrap(), [""; 0]);
+    assert_findings(&world, &["unknown option `k2` for `title`"]);
+    load(&world, &["a"]);
+    let metadata = format!("/v2/namespaces/{}/metadata", world.active_name());
+    let metadata = world.call("GET", &metadata, &json!({}));
+    assert_eq!(metadata["schema"]["title"]["full_text_search"], options);
 }
 
 #[test]

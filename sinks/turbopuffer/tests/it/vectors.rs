@@ -397,10 +397,6 @@ fn settings_that_cannot_be_are_refused() {
             "1 to 10752",
         ),
         (json!({"full_text_search": {"id": true}}), "no view has"),
-        (
-            json!({"full_text_search": {"title": {"k2": 1}}}),
-            "unknown option `k2` for `title`",
-        ),
         (json!({"full_text_search": {"n": true}}), "not a string"),
         (
             with(json!({"attribute": "title"})),

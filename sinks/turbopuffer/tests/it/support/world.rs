@@ -33,6 +33,8 @@ pub struct World {
     /// Texts that the service or turbopuffer has embedded.
     pub embedded: Cell<usize>,
     pub throttled: Cell<usize>,
+    /// The messages that the sink has logged with the field `mz:finding`.
+    pub findings: RefCell<Vec<String>>,
     writes: Cell<u64>,
 }
 
@@ -59,6 +61,7 @@ impl World {
             interceptor: RefCell::new(Box::new(|_, _| None)),
             embedded: Cell::new(0),
             throttled: Cell::new(0),
+            findings: RefCell::default(),
             writes: Cell::new(0),
         }
     }
@@ -240,7 +243,11 @@ impl Clock for &World {
 }
 
 impl Log for &World {
-    fn log(&self, _: Level, _: &str, _: &[(&str, &str)]) {}
+    fn log(&self, _: Level, message: &str, fields: &[(&str, &str)]) {
+        if matches!(fields, [("mz:finding", _)]) {
+            self.findings.borrow_mut().push(message.into());
+        }
+    }
 }
 
 pub fn body(request: &Request) -> Value {
