@@ -10,10 +10,11 @@ use mz_sink_protocol::typed::{Type, ValueForm};
 use mz_sink_protocol::types::{Column, ColumnType, Envelope, View};
 use serde_json::Value as Json;
 
+use super::Counts;
 use super::expiry::{EXPIRY, Expiry};
 use super::normalize::{Normalization, float_array};
 use super::notes::Notes;
-use super::page::{self, PageError, PageRow};
+use super::page::{self, PageError, PageRow, TRIGGERS};
 use super::typed;
 
 /// The length prefix that marks a NULL value.
@@ -35,10 +36,6 @@ const EXTRA: &str = "mz:extra";
 /// The name of the JSON member that is `true` if other data depends on the target's rows. It
 /// appears in the first row of a page.
 const REFERENCED: &str = "mz:referenced";
-
-/// The name of the JSON member that lists the target's triggers which can change a row as it is
-/// written. It appears in the first row of a page.
-const TRIGGERS: &str = "mz:triggers";
 
 /// A row encoded for comparison. Each value is in text form, after a 4-byte length prefix.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -107,7 +104,8 @@ impl Form {
         page: &str,
         is_there: impl Fn(&str) -> bool,
     ) -> Result<Self, PageError> {
-        let (expiry, rows) = elements(page)?;
+        let (declaration, rows) = elements(page)?;
+        let expiry = declaration.as_ref().and_then(|only| only.first(EXPIRY));
         let has_key = envelope == Envelope::Upsert;
         let key: &[usize] = if has_key { &view.key } else { &[] };
         let others = (0..view.columns.len()).filter(|column| !key.contains(column));
@@ -141,7 +139,8 @@ impl Form {
             types,
             deletes_rejected: rows.first().and_then(|row| row.get(REJECTED, 0))
                 == Some("\"absent\""),
-            triggers: (rows.first().and_then(|row| row.get(TRIGGERS, 0)))
+            triggers: (rows.first().or(declaration.as_ref()))
+                .and_then(|row| row.get(TRIGGERS, 0))
                 .and_then(|names| serde_json::from_str(names).ok())
                 .unwrap_or_default(),
             is_referenced: rows.first().and_then(|row| row.get(REFERENCED, 0)) == Some("true"),
@@ -174,10 +173,15 @@ impl Form {
         self.is_referenced
     }
 
-    /// Returns the names of the target's triggers that can change a row as it is written.
+    /// Returns the names of the target's triggers if they can explain `counts`, by having changed or
+    /// skipped a row. Without a key, a changed row also counts as missing.
     #[doc(hidden)]
-    pub fn triggers(&self) -> &[String] {
-        &self.triggers
+    pub fn suspected_triggers(&self, counts: &Counts) -> &[String] {
+        if counts.different + counts.missing > 0 {
+            &self.triggers
+        } else {
+            &[]
+        }
     }
 
     /// Returns whether rows are identified by a key (upsert envelope) rather than by all their
@@ -407,23 +411,23 @@ impl Form {
     }
 }
 
-/// Returns the number of rows in a page. An expiry declaration does not count as a row.
+/// Returns the number of rows in a page. A declaration does not count as a row.
 ///
 /// # Errors
 /// Returns [`PageError::NoRows`] if `page` is not a JSON array of rows.
 pub fn count(page: &str) -> Result<u64, PageError> {
-    if page.contains(EXPIRY) {
+    if page.contains(EXPIRY) || page.contains(TRIGGERS) {
         return Ok(elements(page)?.1.len() as u64);
     }
     let rows: Result<Vec<serde::de::IgnoredAny>, _> = serde_json::from_str(page);
     Ok(rows.map_err(|_| PageError::NoRows)?.len() as u64)
 }
 
-/// Parses a page into its expiry declaration and its rows.
-fn elements(page: &str) -> Result<(Option<&str>, Vec<PageRow<'_>>), PageError> {
+/// Parses a page into its declaration and its rows.
+fn elements(page: &str) -> Result<(Option<PageRow<'_>>, Vec<PageRow<'_>>), PageError> {
     let mut rows = Vec::new();
-    let expiry = page::for_each_row(page, |row| rows.push(row.clone()))?;
-    Ok((expiry, rows))
+    let declaration = page::for_each_row(page, |row| rows.push(row.clone()))?;
+    Ok((declaration, rows))
 }
 
 /// Converts a JSON value to text, for a column that the sink reads back in text form.

@@ -10,6 +10,10 @@ use serde_json::value::RawValue;
 
 use super::expiry::EXPIRY;
 
+/// The name of the JSON member that lists the target's triggers which can change or skip a row. It
+/// appears in the first row of a page, or alone in a page without rows.
+pub(super) const TRIGGERS: &str = "mz:triggers";
+
 /// The maximum length in bytes of a string that `Scanner` reads itself. serde_json is faster for
 /// longer strings.
 const SHORT_STRING: usize = 64;
@@ -31,11 +35,13 @@ pub enum PageError {
 pub(super) struct PageRow<'a>(Vec<(Cow<'a, str>, &'a str)>);
 
 impl<'a> PageRow<'a> {
-    /// Returns the JSON of the `mz:expiry` declaration, if this object is that declaration rather
-    /// than a row.
-    fn expiry(&self) -> Option<&'a str> {
-        self.get(EXPIRY, 0)
-            .filter(|json| self.0.len() == 1 && json.starts_with('{'))
+    /// Returns whether this object only declares the expiry or the triggers, and is not a row.
+    fn is_declaration(&self) -> bool {
+        let starts = |name, bracket| {
+            self.first(name)
+                .is_some_and(|json| json.starts_with(bracket))
+        };
+        self.0.len() == 1 && (starts(EXPIRY, '{') || starts(TRIGGERS, '['))
     }
 
     /// Returns the JSON value of the first member, if that member is called `name`.
@@ -55,13 +61,13 @@ impl<'a> PageRow<'a> {
     }
 }
 
-/// Calls `each` with the rows of a page, and returns its expiry declaration.
+/// Calls `each` with the rows of a page, and returns the declaration that precedes them.
 pub(super) fn for_each_row<'a>(
     page: &'a str,
     mut each: impl FnMut(&PageRow<'a>),
-) -> Result<Option<&'a str>, PageError> {
+) -> Result<Option<PageRow<'a>>, PageError> {
     let (mut scanner, mut row) = (Scanner(page), PageRow::default());
-    let (mut expiry, mut is_first) = (None, true);
+    let (mut declaration, mut is_first) = (None, true);
     let parsed = scanner.list(*b"[]", |scanner| {
         row.0.clear();
         scanner.list(*b"{}", |scanner| {
@@ -70,15 +76,15 @@ pub(super) fn for_each_row<'a>(
             row.0.push((name, scanner.value()?));
             Some(())
         })?;
-        if std::mem::take(&mut is_first) && row.expiry().is_some() {
-            expiry = row.expiry();
+        if std::mem::take(&mut is_first) && row.is_declaration() {
+            declaration = Some(row.clone());
         } else {
             each(&row);
         }
         Some(())
     });
     let is_complete = parsed.is_some() && scanner.peek().is_none();
-    is_complete.then_some(expiry).ok_or(PageError::NoRows)
+    is_complete.then_some(declaration).ok_or(PageError::NoRows)
 }
 
 /// Returns the position of the first quote, backslash or control character. Tests eight bytes at a

@@ -159,6 +159,28 @@ fn a_value_has_the_same_form_on_both_sides() {
 }
 
 #[test]
+fn triggers_are_suspected_of_missing_and_different_rows_also_in_an_empty_target() {
+    let view = view(&[("k", ColumnType::Int32)]);
+    for (page, rows) in [
+        (r#"[{"mz:triggers":["skip"],"k":1}]"#, 1),
+        (r#"[{"mz:triggers":["skip"]}]"#, 0),
+    ] {
+        let form = Form::new(&view, Envelope::Upsert, page).unwrap();
+        assert_eq!(count(page), Ok(rows as u64));
+        assert_eq!(form.of_page(page).unwrap().len(), rows);
+        for (missing, different, extra, suspects) in [(1, 0, 0, 1), (0, 1, 0, 1), (0, 0, 1, 0)] {
+            let counts = crate::Counts {
+                missing,
+                different,
+                extra,
+                ..Default::default()
+            };
+            assert_eq!(form.suspected_triggers(&counts).len(), suspects);
+        }
+    }
+}
+
+#[test]
 fn an_expiry_declaration_is_not_a_row_and_sets_each_rows_expiry() {
     let page = r#"[{"mz:expiry":{"now_ms":5,"column":"t","default_ms":7}}]"#;
     assert_eq!(count(page), Ok(0));

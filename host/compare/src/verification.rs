@@ -83,7 +83,7 @@ pub enum Unrepaired {
     /// The repair must wait for the sink's next commit. The differing keys changed at the last
     /// committed timestamp, and a repair cannot overwrite rows with that timestamp.
     AwaitsCommit,
-    /// Repaired rows still differ, and the target has triggers that can change them.
+    /// Repaired rows still differ, and the target has triggers that can change or skip them.
     Triggers,
 }
 
@@ -138,9 +138,9 @@ impl Unrepaired {
                 .advise_with("to correct them now, run {}", [resnapshot]),
             Self::AwaitsCommit => because("their repair must wait for the sink's next commit")
                 .advise_with("run {} after that", [repair]),
-            Self::Triggers => because("a trigger may change the rows that the sink writes")
+            Self::Triggers => because("a trigger may change or skip the rows that the sink writes")
                 .advise_with(
-                    "leave the columns that it sets out of the view, or make it skip the sink's role; \
+                    "leave the columns that it sets out of the view, or make it ignore the sink's role; \
                      {} lists the triggers and columns",
                     [command("verify")],
                 ),

@@ -51,7 +51,7 @@ impl<'t> BulkWriter<'t> {
         if !allows_any_order || table.checks().next().is_some() || first.len() < MIN_CHUNK_ROWS {
             return None;
         }
-        // One statement serves all chunks, so it cannot depend on where their keys have NULL.
+        // All chunks share one statement, so it cannot depend on where their keys have NULL.
         if table.updates_first && table.has_nullable_key() {
             return None;
         }

@@ -157,10 +157,12 @@ pub(crate) struct Column {
     /// Whether a CHECK or NOT NULL constraint of the table or of a partition may refuse NULL.
     pub is_checked: bool,
     /// Whether a CHECK constraint of the table or of a partition reads the column, or the whole row.
+    /// If the table is itself a partition, its bounds count as such a constraint.
     pub has_check: bool,
     pub has_default: bool,
-    /// Whether it is an identity column, or its default uses a sequence or a function of the user.
-    pub may_use_sequence: bool,
+    /// Whether computing the column for a new row may fail or have a side effect. That holds for an
+    /// identity column, and for every default except a constant, the time and a random UUID.
+    pub has_dynamic_default: bool,
     /// Whether it is `GENERATED ALWAYS AS IDENTITY`, so that it can be inserted but not updated.
     pub is_always_identity: bool,
     /// Whether it is computed from other columns.
@@ -214,11 +216,11 @@ impl Type {
 /// A unique index, or one of an exclusion constraint.
 #[derive(Debug, Clone, Deserialize)]
 pub(crate) struct Index {
-    /// Its name, which is also that of its constraint.
+    /// The name of the index, and of its constraint.
     pub name: String,
-    /// That name in SQL, with its schema if necessary.
+    /// The name of the index in SQL, with its schema if necessary.
     pub sql: String,
-    /// Its key columns in their order, without expressions.
+    /// The key columns of the index in their order, without expressions.
     pub columns: Vec<String>,
     /// The columns that its expressions and its condition read.
     pub computed_from: Vec<String>,

@@ -68,21 +68,23 @@ SELECT json_build_object(
         WHERE p.attname = a.attname AND (p.attnotnull OR EXISTS (
           SELECT FROM pg_catalog.pg_constraint k
           WHERE k.conrelid = tree.oid AND k.contype = 'c' AND p.attnum = ANY (k.conkey)))),
-      'has_check', EXISTS (
+      'has_check', c.relispartition OR EXISTS (
         SELECT FROM tree JOIN pg_catalog.pg_attribute p ON p.attrelid = tree.oid
         JOIN pg_catalog.pg_constraint k ON k.conrelid = tree.oid AND k.contype = 'c'
         WHERE p.attname = a.attname AND k.conkey && ARRAY[p.attnum, 0::int2]),
       'has_default', a.atthasdef OR a.attidentity <> '',
-      'may_use_sequence', a.attidentity <> '' OR EXISTS (
+      'has_dynamic_default', a.attidentity <> '' OR EXISTS (
         SELECT FROM pg_catalog.pg_attrdef d
         WHERE d.adrelid = c.oid AND d.adnum = a.attnum AND (EXISTS (
           SELECT FROM pg_catalog.pg_depend p
           WHERE p.classid = 'pg_attrdef'::regclass AND p.objid = d.oid AND p.refobjid <> c.oid
             AND p.refclassid IN ('pg_class'::regclass, 'pg_proc'::regclass, 'pg_operator'::regclass))
-          -- A call such as nextval('ids'::text) or lastval() records no dependency.
-          OR EXISTS (
-            SELECT FROM pg_catalog.pg_proc f WHERE f.proname IN ('nextval', 'currval', 'lastval', 'setval')
-              AND strpos(d.adbin::text, concat(':funcid ', f.oid, ' ')) > 0))),
+          -- Built-in functions record no dependency, so only known forms count as harmless.
+          -- Without the table's oid, pg_get_expr waits for no lock.
+          OR CASE a.attgenerated WHEN '' THEN pg_get_expr(d.adbin, 0) !~ ALL (ARRAY[
+            '^(true|false|[0-9.]+|''([^'']|'''')*''::[][[:alnum:]_ ."]+)$',
+            '^(now|(clock|statement|transaction)_timestamp|gen_random_uuid|uuidv[47])[(][)]$',
+            '^(CURRENT_DATE|CURRENT_TIMESTAMP|LOCALTIMESTAMP)([(][0-6][)])?$']) ELSE false END)),
       'is_always_identity', a.attidentity = 'a',
       'is_generated', a.attgenerated <> '',
       'is_exact', NOT EXISTS (

@@ -53,7 +53,7 @@ pub(crate) fn check(table: &mut Table, view: &View, found: &Relation) -> Vec<Fin
     }
     // An upsert proposes every row as an insert. That is the fastest way, and equivalent to an update
     // unless a trigger sees the proposal, or the proposal has a side effect or fails a constraint.
-    let has_effect = |extra: &&catalog::Column| extra.may_use_sequence || extra.ty.is_domain;
+    let has_effect = |extra: &&catalog::Column| extra.has_dynamic_default || extra.ty.is_domain;
     // A generated column may be computed from the default of another one.
     let mut stored = extras.iter().filter(|extra| !extra.is_generated);
     let has_other_values = stored.clone().next().is_some();

@@ -11,7 +11,7 @@ use mz_sink_guest::Chunk;
 use crate::changes::Change;
 use crate::table::{Source, Table};
 
-/// Which columns of a key are NULL, as one bit for each. An index has at most 32 columns.
+/// The columns of a key that are NULL, as one bit for each. An index has at most 32 columns.
 pub(crate) type NullPattern = u32;
 
 /// With more patterns in one statement, reading the table is cheaper than planning the lookups.

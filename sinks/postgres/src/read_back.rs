@@ -269,6 +269,12 @@ impl<H: Postgres + Log> TableSink<H> {
             });
         }
         let next = next.as_ref().map(serde_json::to_vec).transpose()?;
+        if after.is_none() && json.len() == 1 && !triggers.is_empty() {
+            // A trigger may have skipped every row, so that no row can carry the names.
+            json.extend(serde_json::to_vec(
+                &serde_json::json!({ "mz:triggers": triggers }),
+            )?);
+        }
         json.pop_if(|last| *last == b',');
         json.push(b']');
         let rows = String::from_utf8(json)

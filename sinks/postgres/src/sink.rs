@@ -148,6 +148,9 @@ impl<H: Postgres + Log> Sink for TableSink<H> {
                 }
             }
             let claims = self.check_ownership(&info, expected, next)?;
+            if !has_data {
+                self.check_snapshot_requests(expected, next)?;
+            }
             // A run without new data restores the mark too.
             if let Some((view, restore)) = self.lost_mark() {
                 self.alter_before_write(view, vec![restore], expected)?;

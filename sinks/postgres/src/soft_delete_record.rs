@@ -5,7 +5,7 @@
 //! sink, so it also protects the marked rows from a successor.
 
 use mz_sink_guest::postgres::{Postgres, Statement};
-use mz_sink_guest::{Error, Log, Result};
+use mz_sink_guest::{Error, Log, Result, StoredView};
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::{Column, Relation};
@@ -124,6 +124,22 @@ impl<H: Postgres + Log> TableSink<H> {
             number: column.number,
             key: Vec::from_iter(view.key.iter().map(|at| view.columns[*at].name.clone())),
         })
+    }
+
+    /// Refuses to record a request for a snapshot that [`Self::check_archive_key`] would refuse, so that
+    /// `resnapshot` fails instead of the next run. Other checkpoints pass, such as that of `retire`.
+    pub(crate) fn check_snapshot_requests(&self, expected: Option<&str>, next: &str) -> Result {
+        for (at, view) in self.views.iter().enumerate() {
+            let is_pending =
+                |text| StoredView::find(text, &view.name).map(|stored| stored.needs_snapshot);
+            if self.tables[at].soft_delete.is_some()
+                && is_pending(expected) == Some(false)
+                && is_pending(Some(next)) == Some(true)
+            {
+                self.check_archive_key(at)?;
+            }
+        }
+        Ok(())
     }
 
     /// Refuses a new key under which a row of the view could overwrite a different one. Unmarked rows are

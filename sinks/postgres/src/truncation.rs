@@ -1,6 +1,6 @@
 //! Notices a `TRUNCATE` by others.
 //!
-//! It gives a table a new file, as `VACUUM FULL` and other rewrites do. Only a table that is also empty and
+//! `TRUNCATE` gives a table a new file, as `VACUUM FULL` and other rewrites do. Only a table that is also empty and
 //! [reset](Heap::is_reset) stops the sink. If just one of both holds, the sink warns.
 
 use mz_sink_guest::postgres::{Postgres, Statement};

@@ -38,7 +38,7 @@ pub struct ViewReport {
     /// Whether the target may ignore a repair until the view's next refresh.
     #[serde(default)]
     pub awaits_refresh: bool,
-    /// The target's triggers that can change the values of a row, if some values differ.
+    /// The target's triggers that can change or skip a row, if rows differ or are missing.
     #[serde(default)]
     pub triggers: Vec<String>,
     /// The columns that the target does not return exactly.
@@ -80,8 +80,6 @@ impl ViewReport {
     pub fn new(verified: &Verified, show: usize, with_values: bool) -> Self {
         let Verified { counts, form, .. } = verified;
         let differences = verified.differences.iter().take(show);
-        // Without a key, a changed row is a missing and an extra one.
-        let has_other_values = counts.different > 0 || !form.has_key() && counts.extra > 0;
         Self {
             view: verified.view.name.clone(),
             frontier: verified.frontier.to_string(),
@@ -95,7 +93,7 @@ impl ViewReport {
             has_older_rows: form.notes.has_older_rows,
             other_rows: form.notes.other_rows,
             awaits_refresh: form.notes.awaits_refresh,
-            triggers: Vec::from_iter(form.triggers().iter().filter(|_| has_other_values).cloned()),
+            triggers: form.suspected_triggers(counts).to_vec(),
             not_compared: form.left_out().iter().map(ToString::to_string).collect(),
             differences: differences
                 .map(|difference| RowDifference::new(form, difference, with_values))

@@ -113,8 +113,8 @@ async fn verify_and_repair(target: &mut Target, arguments: &Arguments) -> Result
         let failure = Failure::failed("different", "the target differs from its view");
         if has_triggers(&views) {
             return Err(failure.advise(
-                "if a trigger sets a column that differs, leave that column out of the view, or make the \
-                 trigger skip the sink's role. Otherwise use --repair to correct it",
+                "if a trigger skips rows or sets a column that differs, make it ignore the sink's role, or \
+                 leave that column out of the view. Otherwise use --repair to correct it",
             ));
         }
         return Err(failure

@@ -184,7 +184,7 @@ impl Cycle {
             Unrepaired::NotListed
         } else if after
             .iter()
-            .any(|view| view.counts.different > 0 && !view.form.triggers().is_empty())
+            .any(|view| !view.form.suspected_triggers(&view.counts).is_empty())
         {
             Unrepaired::Triggers
         } else {

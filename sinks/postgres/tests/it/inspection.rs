@@ -1,4 +1,4 @@
-//! One inspection reports every finding, and each statement that it prints works.
+//! The sink reports every finding at once, and each statement that it prints works.
 
 use mz_sink_guest::Level;
 use serde_json::json;

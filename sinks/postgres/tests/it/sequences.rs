@@ -49,6 +49,15 @@ fn the_plain_upsert_is_used_unless_its_proposal_could_matter() {
         ("text", true),
         ("timestamptz NOT NULL DEFAULT now()", true),
         ("uuid NOT NULL DEFAULT gen_random_uuid()", true),
+        ("timestamp(3) DEFAULT CURRENT_TIMESTAMP", true),
+        ("bigint NOT NULL DEFAULT 0", true),
+        ("varchar(9) NOT NULL DEFAULT 'it''s'", true),
+        ("text[] DEFAULT '{}'", true),
+        ("oid DEFAULT lo_create(0)", false),
+        (
+            "text DEFAULT 'a' || pg_notify('b', 'c')::text || 'd'",
+            false,
+        ),
         ("int GENERATED ALWAYS AS (100 / (sku + id)) STORED", false),
         ("int GENERATED ALWAYS AS (sku * 2) STORED NOT NULL", false),
         ("int DEFAULT 1 CHECK (extra < sku)", false),
@@ -174,6 +183,24 @@ fn an_update_evaluates_no_default() {
         world.query("SELECT id, name, label FROM items ORDER BY id"),
         ["1|green tea|NULL", "2|mocha|NULL", "3|cocoa|N-3"]
     );
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_row_is_updated_although_its_defaults_would_not_do_for_a_new_one() {
+    for table in [
+        "items (sku int UNIQUE, name text, org int DEFAULT current_setting('app.org')::int)",
+        "items (sku int UNIQUE, name text, org int NOT NULL DEFAULT current_setting('app.org', true)::int)",
+        "orgs (sku int, name text, org int DEFAULT 2) PARTITION BY LIST (org);
+         CREATE TABLE items PARTITION OF orgs (UNIQUE (sku)) FOR VALUES IN (1)",
+    ] {
+        let views = vec![view("items", "sku integer, name text", &["sku"])];
+        let mut world = World::open(views, json!({}), &format!("CREATE TABLE {table}"));
+        world.snapshot(&[]).unwrap();
+        world.run("INSERT INTO items VALUES (10, 'tea', 1)");
+        world.write(&["0 + 10|green tea"]).unwrap();
+        assert_eq!(world.query("TABLE items"), ["10|green tea|1"], "{table}");
+    }
 }
 
 #[test]

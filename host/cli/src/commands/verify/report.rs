@@ -58,7 +58,7 @@ fn summary(view: &ViewReport) -> String {
     }
     let mut text = format!(
         "{} {verdict} at frontier {}: {}\n",
-        one_line(&view.view),
+        one_line(&quoted([&view.view])),
         one_line(&view.frontier),
         parts.join(", ")
     );
@@ -67,8 +67,8 @@ fn summary(view: &ViewReport) -> String {
     }
     if !view.triggers.is_empty() {
         text += &format!(
-            "  triggers that can change the rows that the sink writes: {}\n",
-            one_line(&view.triggers.join(", "))
+            "  triggers that can change or skip the rows that the sink writes: {}\n",
+            one_line(&quoted(&view.triggers))
         );
     }
     if !view.not_compared.is_empty() {

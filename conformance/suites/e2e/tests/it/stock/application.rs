@@ -82,7 +82,7 @@ async fn a_schema_of_15_tables_needs_one_check_and_one_script() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs PostgreSQL"]
-async fn verify_names_a_trigger_that_changes_rows_and_a_truncated_table_is_filled_again() {
+async fn verify_names_a_trigger_that_changes_or_skips_rows_and_a_truncated_table_is_filled_again() {
     let s = Scenario::start().await;
     s.configure(&[TABLE, QUICK]);
     s.in_target(
@@ -94,14 +94,22 @@ async fn verify_names_a_trigger_that_changes_rows_and_a_truncated_table_is_fille
     let mut host = s.run("t", "(1,a) (2,b)").await;
     s.sql("UPDATE $a.t SET v = 'c' WHERE id = 1").await;
     s.delivered(&mut host, "t", "(1,C) (2,b)").await;
-    for command in ["verify", "verify --repair --yes"] {
-        let output = s.command(command, 1).await;
-        assert!(
-            output.contains("that the sink writes: shout") && !output.contains("resnapshot"),
-            "{output}"
-        );
-    }
-    s.in_target("DROP TRIGGER shout ON t").await;
+    let assert_named = async |trigger: &str| {
+        for command in ["verify", "verify --repair --yes"] {
+            let output = s.command(command, 1).await;
+            let is_named = output.contains(&format!("that the sink writes: {trigger:?}"));
+            assert!(is_named && !output.contains("resnapshot"), "{output}");
+        }
+    };
+    assert_named("shout").await;
+    s.in_target(
+        "DROP TRIGGER shout ON t; DELETE FROM t;
+         CREATE FUNCTION skip() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RETURN NULL; END $$;
+         CREATE TRIGGER skip BEFORE INSERT ON t FOR EACH ROW EXECUTE FUNCTION skip()",
+    )
+    .await;
+    assert_named("skip").await;
+    s.in_target("DROP TRIGGER skip ON t").await;
     s.command("verify --repair --yes", 0).await;
 
     s.in_target("TRUNCATE t").await;

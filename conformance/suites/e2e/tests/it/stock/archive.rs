@@ -37,6 +37,14 @@ async fn rows_that_leave_are_kept_through_a_kill_lost_history_a_swap_and_a_repai
     assert_eq!(s.rows(FIRST_MARK).await, first_mark);
 
     host.kill_9().unwrap();
+    let soft = "sink.soft_delete_column = 'deleted_at'";
+    s.configure(&[&SOURCE.replace("'id'", "'v'"), QUICK, soft]);
+    let output = s.command("resnapshot --yes", 1).await;
+    assert!(output.contains("stored under another key"), "{output}");
+    // `verify` would refuse to run if a snapshot were pending.
+    s.configure(&[SOURCE, QUICK, soft]);
+    s.command("verify", 0).await;
+
     s.configure(&[SOURCE, QUICK]);
     let output = s.command("run --once", 1).await;
     assert!(output.contains("marked-rows"), "{output}");
