@@ -1,5 +1,6 @@
 //! A sink component that the driver can call.
 
+mod diagnostics;
 mod page_size;
 mod recording;
 mod views;
@@ -7,7 +8,6 @@ mod views;
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use mz_sink_message::Message;
 use mz_sink_protocol::batch::{BatchRows, SinkError};
 use mz_sink_protocol::declared::Declaration;
 use mz_sink_protocol::types::{Envelope, Frontier, View};
@@ -31,10 +31,6 @@ use page_size::PageSize;
 /// The maximum length of a trap's description in the log, in bytes. The description has a line for
 /// each stack frame.
 const TRAP: usize = 16 << 10;
-
-/// The maximum number of warnings from `diagnostics`, and the length of each in bytes.
-const MAX_WARNINGS: usize = 100;
-const WARNING: usize = 2 << 10;
 
 /// The identity, configuration, limits and grants of a sink.
 #[derive(Clone)]
@@ -75,6 +71,8 @@ pub struct PluginSink {
     typed_values: bool,
     declaration: Option<(Arc<Declaration>, Envelope)>,
     recorder: Option<Arc<dyn FailureRecorder>>,
+    /// Whether `diagnose` has to precede the next write that changes the target.
+    is_diagnosis_due: bool,
 }
 
 impl PluginSink {
@@ -92,6 +90,7 @@ impl PluginSink {
             typed_values: false,
             declaration: None,
             recorder: None,
+            is_diagnosis_due: false,
         }
     }
 
@@ -127,6 +126,7 @@ impl PluginSink {
         self.account.interposer = Some(interposer);
         // Injected faults and emulated targets must not replace the failure of a real run.
         self.recorder = None;
+        self.is_diagnosis_due = false;
     }
 
     /// The capabilities that the next instance gets.
@@ -205,10 +205,13 @@ impl PluginSink {
         next: String,
     ) -> Result<(), SinkError> {
         self.renew(expected.as_deref()).await?;
+        let has_effects = rows.info().rows > 0 || !rows.info().snapshot_of.is_empty();
+        if has_effects && std::mem::take(&mut self.is_diagnosis_due) {
+            self.add_diagnosis_to_findings().await?;
+        }
         self.findings().log_warnings();
         let (mut instance, clocks) = self.begin_call()?;
         instance.store.data_mut().set_next_checkpoint(&next);
-        let has_effects = rows.info().rows > 0 || !rows.info().snapshot_of.is_empty();
         let batch = instance.store.data_mut().lend(rows);
         let batch = batch.map_err(|exceeded| stopped(exceeded.into()))?;
         let expected = expected.as_deref();
@@ -317,27 +320,6 @@ impl PluginSink {
             rows: page.rows,
             next: page.next,
         }))
-    }
-
-    /// Runs the sink's own checks of its target, if it has any, and returns their warnings. Internal.
-    ///
-    /// # Errors
-    /// As [`checkpoint`](Self::checkpoint).
-    #[doc(hidden)]
-    #[allow(clippy::disallowed_methods, reason = "a guest's text")]
-    pub async fn diagnose(&mut self) -> Result<Vec<String>, SinkError> {
-        let (mut instance, clocks) = self.begin_call()?;
-        let result = match &instance.diagnostics {
-            Some(guest) => clocks.run(guest.call_diagnose(&mut instance.store)).await,
-            None => Ok(Ok(Vec::new())),
-        };
-        let responses = instance.store.data().host.reporter.responses();
-        let warnings = self.end_call("diagnose", instance, result)?;
-        let warnings = warnings.iter().take(MAX_WARNINGS);
-        let warnings = warnings.map(|text| responses.quote_in(&clean(text, WARNING)));
-        Ok(warnings
-            .map(|text| Message::from_guest(&text).to_string())
-            .collect())
     }
 
     /// Lists what the sink has created in its target. Returns `None` if the component does not

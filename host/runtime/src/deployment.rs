@@ -119,6 +119,9 @@ impl Deployment {
     pub fn sink(&self) -> Result<DeployedSink, Failure> {
         let mut sink = self.unrecorded_sink()?;
         sink.sink.0.set_recorder(self.failures());
+        if self.declares("mz:diagnoses-runs") {
+            sink.sink.0.diagnose_before_first_rows();
+        }
         Ok(sink)
     }
 

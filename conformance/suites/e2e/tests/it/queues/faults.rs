@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use emulator::{Fault, FaultRule};
+use emulator::{Fault, FaultRule, Match};
 use queue_sim::Service;
 use serde_json::{Value, json};
 
@@ -170,4 +170,29 @@ async fn a_missing_queue_or_permission_stops_the_sink_and_loses_nothing() {
         stop(site.run("one").await).await;
         assert_history(&site, 0);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_run_logs_the_warning_of_check_and_an_idle_one_sends_no_request() {
+    const WARNING: &str = "cannot confirm that the queue exists";
+    let site = populated(FIFO).await;
+    site.server.add_faults([FaultRule {
+        matches: Match {
+            body: Some("QueueArn".into()),
+            ..Match::default()
+        },
+        times: u64::MAX,
+        ..next(&json!({ "status": 403 }))
+    }]);
+    for command in ["check", "run --once"] {
+        let ended = site.command(&format!("{command} --config one.toml")).await;
+        let output = ended.assert_clean();
+        assert_eq!(output.matches(WARNING).count(), 1, "{output}");
+    }
+    assert_history(&site, 0);
+
+    let requests = site.server.requests().len();
+    let idle = site.command("run --once --config one.toml").await;
+    idle.assert_clean();
+    assert_eq!(site.server.requests().len(), requests);
 }

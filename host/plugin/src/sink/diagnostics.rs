@@ -1,0 +1,70 @@
+//! Calls the optional export `diagnostics`, for `check` and for the runs of a sink that allows it.
+
+use mz_sink_message::Message;
+use mz_sink_protocol::batch::SinkError;
+
+use super::PluginSink;
+use crate::bindings::materialize::sink::log::Level;
+use crate::text::clean;
+
+/// The maximum number of warnings from `diagnostics`, and the length of each in bytes.
+const MAX_WARNINGS: usize = 100;
+const WARNING: usize = 2 << 10;
+
+impl PluginSink {
+    /// Runs the sink's own checks of its target, if it has any, and returns their warnings. Internal.
+    ///
+    /// # Errors
+    /// As [`checkpoint`](Self::checkpoint).
+    #[doc(hidden)]
+    pub async fn diagnose(&mut self) -> Result<Vec<String>, SinkError> {
+        self.call_diagnose(true).await
+    }
+
+    #[allow(clippy::disallowed_methods, reason = "a guest's text")]
+    async fn call_diagnose(&mut self, is_recorded: bool) -> Result<Vec<String>, SinkError> {
+        let (mut instance, clocks) = self.begin_call()?;
+        let result = match &instance.diagnostics {
+            Some(guest) => clocks.run(guest.call_diagnose(&mut instance.store)).await,
+            None => Ok(Ok(Vec::new())),
+        };
+        let responses = instance.store.data().host.reporter.responses();
+        let suspended = self.recorder.take_if(|_| !is_recorded);
+        let warnings = self.end_call("diagnose", instance, result);
+        self.recorder = self.recorder.take().or(suspended);
+        let warnings = warnings?;
+        let warnings = warnings.iter().take(MAX_WARNINGS);
+        let warnings = warnings.map(|text| responses.quote_in(&clean(text, WARNING)));
+        Ok(warnings
+            .map(|text| Message::from_guest(&text).to_string())
+            .collect())
+    }
+
+    /// Makes the first write of rows or of a snapshot log the warnings of [`Self::diagnose`]. An idle
+    /// sink therefore sends no requests for them. Internal.
+    #[doc(hidden)]
+    pub fn diagnose_before_first_rows(&mut self) {
+        self.is_diagnosis_due = true;
+    }
+
+    /// Fails only if the instance is lost. The write that follows decides whether the sink can run,
+    /// so an error of the diagnosis is neither returned nor recorded as the last failure.
+    pub(super) async fn add_diagnosis_to_findings(&mut self) -> Result<(), SinkError> {
+        let diagnosed = self.call_diagnose(false).await;
+        let findings = &self.account.findings;
+        match diagnosed {
+            Ok(warnings) => {
+                for warning in warnings {
+                    findings.add(Level::Warn, &warning, "", None);
+                }
+            }
+            Err(error) if self.instance.is_none() => return Err(error),
+            Err(SinkError::Permanent(failure)) => {
+                findings.add(Level::Error, &failure.message, "", None);
+            }
+            Err(_) => {}
+        }
+        findings.end_call(false, None);
+        Ok(())
+    }
+}
