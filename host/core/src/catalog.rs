@@ -107,10 +107,8 @@ impl Object {
         key: &[String],
         envelope: Envelope,
     ) -> Result<View, CatalogError> {
-        let names = || {
-            let all: Vec<_> = self.columns.iter().map(|(c, _)| c.name.clone()).collect();
-            all.join(", ")
-        };
+        let names =
+            || mz_sink_message::names::quoted(self.columns.iter().map(|(column, _)| &column.name));
         if envelope == Envelope::Upsert && key.is_empty() {
             return Err(CatalogError::NoKey {
                 object: self.name(),

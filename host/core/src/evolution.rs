@@ -172,7 +172,10 @@ impl SchemaPolicy {
             return Ok(removed);
         }
         let then: Vec<_> = stored.views.iter().map(|view| view.name.as_str()).collect();
-        let (then, now) = (then.join(", "), names.join(", "));
+        let (then, now) = (
+            mz_sink_message::names::quoted(then),
+            mz_sink_message::names::quoted(names),
+        );
         Err(if stored.views.len() == names.len() {
             CatalogError::ConfigurationChanged {
                 setting: "source.name",

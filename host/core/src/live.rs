@@ -348,7 +348,7 @@ impl Stream {
                 let names: Vec<_> = columns.iter().map(|c| c.name.as_str()).collect();
                 LiveError::NoKeyColumn {
                     column: column.clone(),
-                    columns: names.join(", "),
+                    columns: mz_sink_message::names::quoted(names),
                 }
             })
         };

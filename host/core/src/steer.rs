@@ -362,7 +362,7 @@ fn stored_counters(
 fn names(views: &[ViewIdentity]) -> String {
     let mut names: Vec<_> = views.iter().map(|view| view.name.as_str()).collect();
     names.sort_unstable();
-    names.join(", ")
+    mz_sink_message::names::quoted(names)
 }
 
 #[cfg(test)]

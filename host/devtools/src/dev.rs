@@ -170,9 +170,9 @@ impl DevSession {
                 .views()
                 .into_iter()
                 .filter_map(|view| view.name);
-            let names = names.collect::<Vec<_>>().join(", ");
+            let names = mz_sink_message::names::quoted(names);
             lines += &format!(
-                "This session writes {names} as the sink {}.\n",
+                "This session writes {names} as the sink {:?}.\n",
                 config.sink_id
             );
         }

@@ -52,7 +52,7 @@ pub fn admit<'a>(
     let mut decide = |(namespace, name): &'a Key| {
         let Some(&tenant) = namespaces.get(namespace.as_str()) else {
             let message = format!(
-                "no SinkTenant has the namespace {namespace}; ask the operator to add it to a \
+                "no SinkTenant has the namespace {namespace:?}; ask the operator to add it to a \
                  tenant's spec.namespaces"
             );
             return Err(Rejection::new(Reason::NoTenant, message));
@@ -67,7 +67,7 @@ pub fn admit<'a>(
         let max = tenants.get(tenant).map_or(0, |tenant| tenant.max_sinks);
         if siblings.len() >= max {
             let message = format!(
-                "the SinkTenant {tenant} has reached its limit of sinks ({max}); delete one, or ask \
+                "the SinkTenant {tenant:?} has reached its limit of sinks ({max}); delete one, or ask \
                  the operator to raise spec.sinks"
             );
             return Err(Rejection::new(Reason::QuotaExceeded, message));

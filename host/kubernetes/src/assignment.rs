@@ -140,7 +140,7 @@ impl Assignment {
                 (_, Some(Rejection { reason, .. }), _) => {
                     let tenant = &name.tenant;
                     let message = format!(
-                        "the SinkTenant {tenant} is not ready ({reason:?}); ask the operator"
+                        "the SinkTenant {tenant:?} is not ready ({reason:?}); ask the operator"
                     );
                     Err(Rejection::new(Reason::TenantNotReady, message))
                 }

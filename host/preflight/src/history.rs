@@ -43,6 +43,7 @@ pub fn check_history(
     for finding in &mut findings {
         match (finding.check, &found.object.index) {
             ("index", Some(index)) if spec.holds(found, config) => {
+                let index = mz_sink_message::names::quoted_if_bare(index);
                 let text =
                     format!("{index} is read, and its history is held in the cluster's memory");
                 *finding = Finding::ok("index", &finding.subject, text);

@@ -68,7 +68,7 @@ pub fn view(
         let text = format!(
             "{} can be NULL, which events and tables in PostgreSQL 15 or later can hold in a key; for \
              another target, choose columns that are never NULL, or replace NULL with COALESCE in the view",
-            nullable.join(", ")
+            mz_sink_message::names::quoted(&nullable)
         );
         Finding::bad("key-nulls", &name, Level::Warning, text)
     });

@@ -123,7 +123,7 @@ fn snapshot_summary(deployment: &Deployment, asked: &Checkpoint) -> String {
     format!(
         "a new snapshot of {} starts at the sink's next commit (within commit.idle_interval), or \
          when it is started. {}",
-        one_line(&views.join(", ")),
+        one_line(&mz_sink_message::names::quoted(views)),
         snapshot_effect(deployment)
     )
 }

@@ -149,7 +149,7 @@ impl<'a> Change<'a> {
         T::deserialize(Row::new(view, types, self.chunk, self.index)).map_err(|error| {
             Error::new(
                 Kind::Row,
-                format!("cannot deserialize a row of {}: {error}", self.view()),
+                format!("cannot deserialize a row of {:?}: {error}", self.view()),
             )
         })
     }
@@ -179,7 +179,7 @@ impl<'a> Change<'a> {
         if has_null {
             let (view, name) = (self.view(), &self.schema.view.columns[column].name);
             let message = format!(
-                "the key column {name:?} of {view} contains a JSON null, which looks like SQL NULL; \
+                "the key column {name:?} of {view:?} contains a JSON null, which looks like SQL NULL; \
                  cast the column to text, or remove the key"
             );
             return Err(Error::new(Kind::Key, message));

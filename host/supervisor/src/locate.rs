@@ -177,9 +177,10 @@ pub fn by_name(name: &str, directory: Option<&Path>) -> Result<LocatedSink, Fail
         Some(directory) => in_directory(name, directory)?,
         None => candidates(name),
     };
+    let shown = mz_sink_message::names::quoted_if_bare(name);
     if found.len() > 1 {
         let files: Vec<_> = found.iter().map(|it| it.file.to_string_lossy()).collect();
-        let text = format!("several sinks are named {name} ({})", files.join(", "));
+        let text = format!("several sinks are named {shown} ({})", files.join(", "));
         return Err(Failure::usage("arguments", text)
             .advise("use TENANT/NAME, or pass --config or --config-dir"));
     }
@@ -187,13 +188,13 @@ pub fn by_name(name: &str, directory: Option<&Path>) -> Result<LocatedSink, Fail
         Some(candidate) => candidate.sink,
         None if directory.is_some() => Err(Failure::usage(
             "arguments",
-            format!("there is no sink {name}"),
+            format!("there is no sink {shown}"),
         )
         .advise("`plan` lists them as TENANT/NAME")),
         None => Err(Failure::usage(
             "unknown-sink",
             format!(
-                "no sink {name} is running on this machine, and it is neither a file nor a \
+                "no sink {shown} is running on this machine, and it is neither a file nor a \
                  built-in sink ({})",
                 Builtin::names()
             ),

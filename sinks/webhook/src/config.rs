@@ -159,7 +159,7 @@ impl Config {
             && let Some(View { name, .. }) = views.iter().find(|view| view.key.is_empty())
         {
             return Err(wrong_setting(format!(
-                "sink.request_per = \"key\" needs a key, and {name} has none: set source.key"
+                "sink.request_per = \"key\" needs a key, and the view `{name}` has none: set source.key"
             )));
         }
         if self.request_per == RequestPer::Key && self.event_format != EventFormat::Plain {

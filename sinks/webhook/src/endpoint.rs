@@ -182,7 +182,7 @@ impl Endpoint {
             "sink.url"
         };
         Err(wrong_template(format!(
-            "{setting} uses row.{}, but a deletion has only the key of {} ({}), so it would go to \
+            "{setting} uses row.{}, but a deletion has only the key of `{}` ({}), so it would go to \
              another URL: use only key columns in sink.delete.url, change source.key, or set \
              sink.deletes = \"ignore\"",
             used.join(", row."),

@@ -117,6 +117,7 @@ async fn execute_input(session: &mut DevSession) -> Result<(), Failure> {
     loop {
         let obstacle = session.ensure_running().await?.map(|error| match error {
             SessionError::Catalog(CatalogError::Unknown(name)) => {
+                let name = mz_sink_message::names::quoted_if_bare(&name);
                 format!("waiting for {name}: the sink starts once you create it\n")
             }
             error => format!("the sink cannot start: {error}\n"),
@@ -174,7 +175,7 @@ fn greeting(session: &DevSession, targets: &str) -> String {
          {examples}and `rows;` to show the target's contents.\n",
         config.materialize.url,
         targets,
-        objects.join(", "),
+        mz_sink_message::names::quoted(&objects),
     )
 }
 

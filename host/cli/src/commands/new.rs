@@ -87,7 +87,7 @@ fn source_views(arguments: &Arguments) -> Result<Vec<SourceView>, Failure> {
         let (name, columns) = (found.full_name[2].clone(), source_columns(&found));
         if views.iter().any(|view| view.name == name) {
             return refuse(
-                format!("--from has two views named {name}"),
+                format!("--from has two views named {name:?}"),
                 "remove one of them",
             );
         }
@@ -114,7 +114,7 @@ fn source_columns(object: &Object) -> Vec<SourceColumn> {
         let declared = DeclaredColumn::parse(name, sql).filter(|declared| declared.accepts(sql));
         let Some(DeclaredColumn { sql_type, .. }) = declared else {
             output::tell(&one_line(&format!(
-                "warning: the column {name} is left out, because its type {sql} cannot be \
+                "warning: the column {name:?} is left out, because its type {sql} cannot be \
                  declared; cast it to text or jsonb in the view"
             )));
             continue;

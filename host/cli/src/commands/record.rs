@@ -65,7 +65,7 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
     output::print(&format!(
         "recorded {} of {} in {}{}\n",
         counted(recorded, "row", "rows"),
-        arguments.object,
+        mz_sink_message::names::quoted_if_bare(&arguments.object),
         arguments.out.display(),
         match mask {
             Some(_) => ", with pseudonymized values",

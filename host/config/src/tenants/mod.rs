@@ -180,7 +180,7 @@ fn tenant_of<'a>(
     let of_tenant = format!("tenants/{}.toml", name.tenant);
     let message = match tenants.get(&name.tenant) {
         None => format!(
-            "there is no tenant {}; the operator can add {of_tenant}",
+            "there is no tenant {:?}; the operator can add {of_tenant}",
             name.tenant
         ),
         // The error itself is reported for the tenant's file.

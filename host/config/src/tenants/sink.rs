@@ -300,7 +300,7 @@ impl SinkFile {
         let message = format!(
             "{} is not among the tenant's objects ({}); use a fully qualified name \
              (database.schema.object), or ask the operator",
-            view.object,
+            mz_sink_message::names::quoted_if_bare(&view.object),
             tenant.objects.join(", ")
         );
         Err(own.invalid(field, message))

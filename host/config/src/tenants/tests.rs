@@ -226,7 +226,7 @@ fn a_mistake_is_told_for_its_own_file_and_other_sinks_are_not_disturbed() {
     );
     assert!(told("acme/half").contains("half.toml:1: invalid TOML"));
     assert!(told("broken/a").contains("tenants/broken.toml has an error"));
-    assert!(told("nobody/a").contains("there is no tenant nobody"));
+    assert!(told("nobody/a").contains("there is no tenant \"nobody\""));
     let problems: Vec<_> = listing.problems.iter().map(ToString::to_string).collect();
     for says in ["broken.toml:1: objects", "bad name.toml: the name must be"] {
         assert!(

@@ -1,5 +1,6 @@
 //! The problem and the remedy of each [`CatalogError`].
 
+use mz_sink_message::names::{quoted, quoted_if_bare};
 use mz_sink_message::{Message, Part, assign, command, command_with, setting, text};
 
 use super::CatalogError;
@@ -75,7 +76,7 @@ impl CatalogError {
             .advise("correct it, and quote parts that contain dots: \"my.db\".public.t"),
             Self::Unknown(name) => Self::unknown(name).advise_with(CHECK_NAME, [url()]),
             Self::Dropped(name) => Message::new(format!(
-                "{name} no longer exists: it was dropped or renamed"
+                "{} no longer exists: it was dropped or renamed", quoted_if_bare(name)
             ))
             .advise_with(
                 "create it again, or use a new {} with an empty target. To read a new object into the \
@@ -83,8 +84,8 @@ impl CatalogError {
                 [setting("sink_id")],
             ),
             Self::Awaited(name) => Message::new(format!(
-                "{name} was dropped or renamed; waiting for another object to take its name. The \
-                 target keeps its rows until then"
+                "{} was dropped or renamed; waiting for another object to take its name. The \
+                 target keeps its rows until then", quoted_if_bare(name)
             )),
             Self::Ambiguous { name, found } => {
                 of_object(format!("{name:?} matches several objects ({found})")).advise(
@@ -143,8 +144,8 @@ impl CatalogError {
                 [text(columns), assign("source.envelope", "\"diff\"")],
             ),
             Self::Indexed { object, index } => Message::new(format!(
-                "{object} has the index {index} in this cluster, and a SUBSCRIBE would read the index, \
-                 which keeps one second of history"
+                "{object} has the index {} in this cluster, and a SUBSCRIBE would read the index, \
+                 which keeps one second of history", quoted_if_bare(index)
             ))
             .advise_with(
                 "drop the index, or set {} to a cluster without one",
@@ -202,7 +203,7 @@ impl CatalogError {
                 settings,
             } => Message::new(format!(
                 "{settings} changed since the rows of the views {} were written",
-                views.join(", ")
+                quoted(views)
             ))
             .advise_with(
                 REVERT_SETTINGS,

@@ -199,7 +199,7 @@ pub fn check_identity(then: &ViewIdentity, now: &ViewIdentity) -> Result<(), Cat
             let list: Vec<_> = only
                 .iter()
                 .filter(|c| !not.contains(c))
-                .map(|(name, ty)| format!("{name} {ty}"))
+                .map(|(name, ty)| format!("{name:?} {ty}"))
                 .collect();
             list.join(", ")
         };

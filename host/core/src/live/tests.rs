@@ -182,7 +182,7 @@ fn a_missing_key_column_is_an_error() {
     let error = live.handle_row(&names(), &progress(10)).unwrap_err();
     assert_eq!(
         error.to_string(),
-        "the result has no column \"nope\"; it has id, name"
+        "the result has no column \"nope\"; it has \"id\", \"name\""
     );
 }
 

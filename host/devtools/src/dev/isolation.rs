@@ -158,7 +158,7 @@ async fn check_unused(
         })?;
         if mz_sink_compare::count(&page.rows) != Ok(0) {
             return Err(Message::new(format!(
-                "the target is in use: it has rows of {}",
+                "the target is in use: it has rows of {:?}",
                 view.name
             )));
         }

@@ -17,7 +17,7 @@ impl Projection {
         let applies =
             |table: &&DeclaredTable| table.declared.name.is_none() || table.name == view.name;
         let table = tables.iter().find(applies);
-        let table = table.ok_or_else(|| format!("the sink has no view {}", view.name))?;
+        let table = table.ok_or_else(|| format!("the sink has no view {:?}", view.name))?;
         let mut columns = Vec::from_iter(view.key.iter().map(|at| view.columns[*at].clone()));
         let key: Vec<_> = columns.iter().map(|column| column.name.clone()).collect();
         columns.retain(|column| table.declared.column(&column.name).is_none());
@@ -26,7 +26,7 @@ impl Projection {
                 |column: &&Column| column.name == declared.name && declared.accepts(&column.ty);
             let column = view.columns.iter().find(fits).ok_or_else(|| {
                 format!(
-                    "{} needs the column {} {}",
+                    "{:?} needs the column {:?} of the type {}",
                     view.name, declared.name, declared.sql_type
                 )
             })?;

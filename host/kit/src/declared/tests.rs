@@ -106,7 +106,9 @@ fn a_custom_scenario_loses_its_undeclared_columns_and_needs_the_declared_ones() 
     assert!(text.ends_with(expected), "{text}");
     let error = adapt(&[table(r#"{"total": "text"}"#)], &scenarios).expect_err("another type");
     assert!(
-        error.to_string().ends_with("v needs the column total text"),
+        error
+            .to_string()
+            .ends_with(r#""v" needs the column "total" of the type text"#),
         "{error}"
     );
 }

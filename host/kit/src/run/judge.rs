@@ -240,7 +240,7 @@ impl<T: Target> Run<'_, T> {
                 let page = page.ok_or_else(unreadable)?;
                 let rows = mz_sink_compare::count(&page.rows).ok();
                 if rows.is_some_and(|rows| rows > 0) {
-                    return Err(taken(format!("it has rows of {}", view.name)));
+                    return Err(taken(format!("it has rows of {:?}", view.name)));
                 }
             }
         }
@@ -304,7 +304,7 @@ fn unreadable() -> Problem {
 
 /// A sink that renames columns would otherwise pass without a check of their values.
 fn uncompared_columns(verified: &Verified) -> Option<String> {
-    let names = verified.form.left_out().join(", ");
+    let names = mz_sink_message::names::quoted(verified.form.left_out());
     (!names.is_empty()).then(|| {
         format!(
             "the values of {names} were not compared: to check them, return them from `list` or \
@@ -377,7 +377,10 @@ fn line(view: &str, form: &Form, difference: &Difference) -> String {
         Fault::Missing => "missing".to_owned(),
         Fault::Extra => "unexpected".to_owned(),
         Fault::Different if differing.is_empty() => "different".to_owned(),
-        Fault::Different => format!("different in {}", differing.join(", ")),
+        Fault::Different => format!(
+            "different in {}",
+            mz_sink_message::names::quoted(&differing)
+        ),
     };
     format!(
         "{view} {key}: {fault} (view: {}; target: {})",
@@ -415,7 +418,7 @@ mod tests {
         };
         assert_eq!(
             line("v", &form, &difference),
-            "v k=1: different in b (view: b=y a=x; target: b=NULL a=x)"
+            r#"v k=1: different in "b" (view: b=y a=x; target: b=NULL a=x)"#
         );
     }
 }

@@ -35,7 +35,7 @@ impl Column {
         let name = self.ty.to_lowercase();
         match OTHER_NAMES.iter().find(|(other, _)| *other == name) {
             Some((_, right)) => Err(format!(
-                "use {right} instead of {} for the column {}, as Materialize's catalog does",
+                "use {right} instead of {} for the column {:?}, as Materialize's catalog does",
                 self.ty, self.name
             )),
             None => Ok(()),
@@ -48,7 +48,7 @@ impl Column {
             return match self.nullable {
                 true => Ok(()),
                 false => Err(format!(
-                    "the column {name} is declared not null, but the row has null"
+                    "the column {name:?} is declared not null, but the row has null"
                 )),
             };
         };
@@ -61,7 +61,7 @@ impl Column {
         }
         let shown: String = value.chars().take(SHOWN).collect();
         Err(format!(
-            "{shown:?} is not a valid {ty} for the column {name}"
+            "{shown:?} is not a valid {ty} for the column {name:?}"
         ))
     }
 }

@@ -80,7 +80,7 @@ impl Controller {
                 match namespaces.get(namespace.as_str()) {
                     Some(other) if other != name => {
                         let message = format!(
-                            "spec.namespaces: {namespace} belongs to the SinkTenant {other}; remove \
+                            "spec.namespaces: {namespace:?} belongs to the SinkTenant {other:?}; remove \
                              it from one of them"
                         );
                         summary.conflict = Some(Rejection::new(Reason::NamespaceConflict, message));

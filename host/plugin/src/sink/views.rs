@@ -38,7 +38,7 @@ impl PluginSink {
             Some(column) => Err(SinkError::Permanent(host_failure(
                 "reserved-column",
                 &format!(
-                    "{} has a column {column:?}, whose name is needed for previous rows; rename it",
+                    "the view {:?} has a column {column:?}, whose name is needed for previous rows; rename it",
                     view.name
                 ),
             ))),

@@ -147,7 +147,7 @@ fn finding(
     };
     let pieces = match (&ranges, slices) {
         (Some(ranges), _) => format!(
-            "read in {} slices by range of {}, each of which takes",
+            "read in {} slices by range of {:?}, each of which takes",
             ranges.slice_count(),
             ranges.column()
         ),

@@ -150,7 +150,7 @@ impl Request<'_> {
                 configured.summary.push(format!(
                     "note     {} is missing, but the sink has read it before; to read another \
                      object instead, give --from its full name",
-                    view.label()
+                    mz_sink_message::names::quoted_if_bare(&view.label())
                 ));
             }
         }
@@ -272,7 +272,7 @@ impl Request<'_> {
         {
             let name = configured.name.unwrap_or_else(|| view.full_name[2].clone());
             if names.contains(&name) {
-                let problem = format!("--from names two objects that are called {name}");
+                let problem = format!("--from names two objects that are called {name:?}");
                 return Err(bad_flag(problem).advise(format!(
                     "remove one, or rename it with --set source.views.{index}.name=NAME"
                 )));

@@ -163,7 +163,7 @@ impl SourceObject {
         let refuse = |problem: &str| {
             bad_flag(format!("{} has {problem}", self.resolved.object.name())).advise(format!(
                 "pass --key with the columns that identify a row (it has {})",
-                columns.join(", ")
+                mz_sink_message::names::quoted(&columns)
             ))
         };
         if given.is_empty() {
@@ -209,7 +209,7 @@ impl SourceObject {
         }
         let mut remedy = format!(
             "pass --key with the columns that identify a row (it has {}), as in --key {}",
-            columns.join(", "),
+            mz_sink_message::names::quoted(&columns),
             shell_word(&example)
         );
         if takes_no_key {

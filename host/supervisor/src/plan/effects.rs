@@ -42,14 +42,14 @@ pub(super) fn effects(
     let removed = now.keys().filter(|name| !new.contains_key(*name));
     lines.extend(removed.map(|name| {
         format!(
-            "view {name} is removed: {}",
+            "view {name:?} is removed: {}",
             or_stop("it is no longer available to readers")
         )
     }));
     for (name, view) in &new {
         let Some(former) = now.get(name) else {
             lines.push(format!(
-                "view {name} is added: {}",
+                "view {name:?} is added: {}",
                 or_stop("it gets a snapshot")
             ));
             continue;
@@ -58,12 +58,12 @@ pub(super) fn effects(
         changed.retain(|setting| is_comparable && setting != typed::SETTING);
         changed.extend((former.key != view.key).then(|| "source.key".into()));
         if former.object != view.object && is_edited {
-            lines.push(format!("view {name}: its query changes, so the sink stops until `resnapshot`, unless source.on_schema_change is \"follow\""));
+            lines.push(format!("view {name:?}: its query changes, so the sink stops until `resnapshot`, unless source.on_schema_change is \"follow\""));
         }
         changed
             .extend((former.object != view.object && !is_edited).then(|| "source.object".into()));
         if !changed.is_empty() {
-            lines.push(format!("view {name}: if {} affects its rows, the sink stops until `resnapshot` rewrites them", changed.join(", ")));
+            lines.push(format!("view {name:?}: if {} affects its rows, the sink stops until `resnapshot` rewrites them", changed.join(", ")));
         }
     }
     lines

@@ -178,7 +178,7 @@ async fn what_is_wrong_with_an_object_is_found() {
             named(&format!("{t}_twice")),
             "key-nulls",
             "warning",
-            "k can be NULL",
+            "\"k\" can be NULL",
         ),
         (
             named(&format!("{t}_index")),

@@ -219,7 +219,7 @@ async fn dev_finds_the_component_in_the_configuration() {
     let user = Shell::new().await;
     user.write("mz-wasm-sink.toml", "sink_id = 's'\ncomponent.file = 'turbopuffer'\nsource.object = 't'\n\
          grants.http = ['http://127.0.0.1:1']\nsink = { base_url = 'http://127.0.0.1:1', namespace = 'n' }");
-    user.expect("dev --target turbopuffer", 0, "The sink reads t")
+    user.expect("dev --target turbopuffer", 0, "The sink reads \"t\"")
         .await;
 }
 
@@ -241,7 +241,7 @@ async fn bad_arguments_get_advice_instead_of_a_prompt_or_a_file() {
         (
             "init turbopuffer --from orders TO --key no",
             2,
-            "it has id, item",
+            r#"it has "id", "item""#,
         ),
         ("init turbopuffer --from absent TO", 1, "absent"),
         ("run own.wasm --from totals TO", 2, "own.wasm"),

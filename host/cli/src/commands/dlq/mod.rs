@@ -133,7 +133,7 @@ impl SinkArguments {
                     && Builtin::named(name).is_none()
                     && found.component().ok().as_ref() == named
                 {
-                    let text = format!("{name} is neither this sink nor the id of a dead letter");
+                    let text = format!("{name:?} is neither this sink nor the id of a dead letter");
                     return Err(Failure::usage("arguments", text));
                 }
                 Target::local(found, server, intent)?

@@ -211,7 +211,10 @@ async fn import(
     let reloaded = written.views.iter().filter(|view| view.needs_snapshot);
     let reloaded: Vec<_> = reloaded.map(|view| view.name.as_str()).collect();
     if !reloaded.is_empty() {
-        text += &format!("it takes a snapshot of {}", one_line(&reloaded.join(", ")));
+        text += &format!(
+            "it takes a snapshot of {}",
+            one_line(&mz_sink_message::names::quoted(&reloaded))
+        );
         if contents == TargetContents::Rows && deployment.session().envelope == Envelope::Upsert {
             text += ", because the target may lack rows; if you have copied them, import again \
                      with --rows-copied";

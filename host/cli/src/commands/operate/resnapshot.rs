@@ -38,7 +38,7 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
     let what = match &arguments.view[..] {
         [] if arguments.accept_environment => "another environment's views".into(),
         [] => "all views".into(),
-        views => views.join(", "),
+        views => mz_sink_message::names::quoted(views),
     };
     let (sink, server) = (&arguments.sink, &arguments.server);
     let intent = Intent::action("resnapshot", arguments.yes);

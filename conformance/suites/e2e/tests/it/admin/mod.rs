@@ -135,7 +135,7 @@ async fn a_killed_process_leaves_nothing_that_disturbs_the_next() {
     assert!(none.assert_clean().contains("no sink is running"));
     command(folder, "pause s0")
         .await
-        .assert(2, &["no sink s0 is running"]);
+        .assert(2, &["no sink \"s0\" is running"]);
     let _host = directory.serve(&[]).unwrap();
     is(folder, "s0", "running").await;
 }

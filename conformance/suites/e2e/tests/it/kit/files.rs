@@ -51,7 +51,7 @@ async fn a_recorded_stream_has_other_values_and_can_be_played() {
     let arguments = [&record[..], &[file.as_os_str()]].concat();
     let host = Host::start_with(&arguments, file.parent().unwrap()).unwrap();
     let ended = host.end(PATIENCE).await.unwrap();
-    says(&ended, 0, &["2 rows of people", "pseudonymized values"]);
+    says(&ended, 0, &["2 rows of \"people\"", "pseudonymized values"]);
     let recorded = std::fs::read_to_string(&file).unwrap();
     // Short values could be there by chance.
     for value in ["Lovelace", "Turing", "1815-12-10", "17001815", "18001912"] {
@@ -88,7 +88,7 @@ async fn a_recording_reports_a_key_that_is_unknown_or_not_unique() {
     world.sql(&[table, rows]).await.unwrap();
     let (url, out) = (world.url(), world.file("t.jsonl"));
     for (key, code, text) in [
-        ("idd", 1, "--key from id, v"),
+        ("idd", 1, r#"--key from "id", "v""#),
         ("id", 0, "the same key"),
         ("v", 0, "not proved unique"),
     ] {

@@ -245,7 +245,7 @@ impl<'a> Fixture<'a> {
             (
                 sink("nobody", "orders", "t"),
                 "NoTenant",
-                "no SinkTenant has the namespace nobody",
+                "no SinkTenant has the namespace \"nobody\"",
             ),
             (
                 sink("shop-staging", "orders", "t"),

@@ -99,7 +99,7 @@ async fn the_rest_sink_passes_unless_it_misspells_a_column_or_rounds_jsonb() {
     let parsed = "{ ...rest, doc: JSON.parse(JSON.stringify(rest.doc)),";
     let rounding = edited(&exact, "{ ...rest,", parsed);
     project
-        .test(&rounding, "--only numbers", 1, "different in doc")
+        .test(&rounding, "--only numbers", 1, "different in \"doc\"")
         .await;
 }
 

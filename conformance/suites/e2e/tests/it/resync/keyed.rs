@@ -146,7 +146,10 @@ async fn an_import_into_an_empty_target_takes_a_snapshot_unless_the_rows_were_co
     // The second import finds a checkpoint, but still no rows.
     for _ in 0..2 {
         let output = site.command(import, 0).await;
-        assert!(output.contains("takes a snapshot of orders"), "{output}");
+        assert!(
+            output.contains("takes a snapshot of \"orders\""),
+            "{output}"
+        );
     }
     site.command(ONCE, 0).await;
     site.command("verify", 0).await;

@@ -48,7 +48,7 @@ const DELETE_DOCUMENT: Action = Http("POST", "/checkpoints", r#"{"deletes": ["e2
 /// For every built-in sink that stores rows.
 #[rustfmt::skip]
 const HOST: &[&[Action]] = &[
-    &[NO_FOLLOW, WIDER, Stops("schema-mismatch", "is now n bigint, w text"), AdvisedCommand],
+    &[NO_FOLLOW, WIDER, Stops("schema-mismatch", r#"is now "n" bigint, "w" text"#), AdvisedCommand],
     &[NO_FOLLOW, WIDER, Stops("schema-mismatch", "on_schema_change"), Set(FOLLOW)],
     &[Swap("k smallint, v int", "(2, 1)"), Stops("schema-mismatch", "--view t"), AdvisedCommand],
     &[Edit("['k']", "['v']"), Stops("configuration-changed", "source.key"), AdvisedCommand],

@@ -132,7 +132,7 @@ async fn an_added_column_is_a_schema_change() {
     let host = s.run("t", ROWS).await;
     s.sql("ALTER TABLE $a.t ADD COLUMN x int").await;
     let output = exits(host, 1).await;
-    assert!(output.contains("added x integer"), "{output}");
+    assert!(output.contains("added \"x\" integer"), "{output}");
 
     s.configure(&[TABLE, QUICK, "source.on_schema_change = 'follow'"]);
     let mut host = s.run("t", "(1,a,) (2,b,)").await;

@@ -81,7 +81,7 @@ mod simulated {
         // A NULL is in no range of values.
         s.sql("INSERT INTO $a.r VALUES (NULL, 1, '')").await;
         let plan = s.command("check", 0).await;
-        assert!(plan.contains("slices by range of tenant"), "{plan}");
+        assert!(plan.contains("slices by range of \"tenant\""), "{plan}");
         let mut host = s.run(COUNT, "(231)").await;
         assert!(control.take_peak_buffered_bytes() <= 384 << 10);
         let is_split = |sql: &String| sql.contains("crc32") && sql.contains(">= '2 ");

@@ -63,6 +63,7 @@ fn missing_view(error: &CatalogError) -> Message {
     let CatalogError::Unknown(name) = error else {
         return error.message();
     };
+    let name = mz_sink_message::names::quoted_if_bare(name);
     let problem = format!("{name} was dropped or renamed in Materialize, or never existed");
     Message::new(problem).advise("create it, or correct the name that the sink reads")
 }
