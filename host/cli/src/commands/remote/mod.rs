@@ -194,6 +194,7 @@ impl ProcessArguments {
         found.sort_by_key(|(_, status)| status.state == STANDING_BY);
         let Some((_, first)) = found.first() else {
             return Err(unresponsive.unwrap_or_else(|| {
+                let wanted = mz_sink_message::names::quoted_if_bare(wanted);
                 Failure::usage("unknown-sink", format!("no sink {wanted} is running"))
                     .advise("`mz-wasm-sink sinks` lists the running sinks")
             }));
