@@ -413,10 +413,13 @@ mod tests {
             ("view w (id int) key (id)", "use integer instead of int"),
             (
                 "batch\n+ v [9223372036854775808, 2]",
-                "\"9223372036854775808\" is not a valid bigint for the column id",
+                "\"9223372036854775808\" is not a valid bigint for the column \"id\"",
             ),
             ("batch\n+ v [1, \"2,5\"]", "is not a valid numeric"),
-            ("batch\n+ v [null, 2]", "the column id is declared not null"),
+            (
+                "batch\n+ v [null, 2]",
+                "the column \"id\" is declared not null",
+            ),
             ("batch\n- v [\"x\"]", "is not a valid bigint"),
             ("sometimes", "is not one of"),
             ("restart", "must begin with a `batch`"),
