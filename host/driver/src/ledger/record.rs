@@ -335,7 +335,7 @@ impl Ledger {
                         "key columns"
                     };
                     return Err(Error::CannotResync(format!(
-                        "the {columns} of {} differ from those in the ledger",
+                        "the {columns} of {:?} differ from those in the ledger",
                         view.name
                     )));
                 }
