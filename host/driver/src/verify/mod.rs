@@ -209,8 +209,8 @@ async fn attempt<S: Source>(
     if let Some(name) = &options.view
         && opened.views.iter().all(|view| view.name != *name)
     {
-        let names: Vec<_> = opened.views.iter().map(|view| view.name.as_str()).collect();
-        return Err(VerifyFailure::NoView(name.clone(), names.join(", ")));
+        let names = mz_sink_message::names::quoted(opened.views.iter().map(|view| &view.name));
+        return Err(VerifyFailure::NoView(name.clone(), names));
     }
     let mut verified = Vec::new();
     for (index, view) in opened.views.iter().enumerate() {
