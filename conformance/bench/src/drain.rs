@@ -69,6 +69,7 @@ async fn through_program(program: &Program, url: &str) -> anyhow::Result<()> {
     let settings = format!(
         "version = 2\nsink_id = 'bench'\nmaterialize.url = '{url}'\ngrants.http = ['{store}']\n\
          source = {{ object = '{OBJECT}', key = ['id'] }}\n\
+         secrets.probe = {{ env = 'API_KEY', hosts = ['{store}'] }}\n\
          sink = {{ behaviour = 'ok', store = '{store}' }}",
         store = store.url()
     );

@@ -70,6 +70,7 @@ impl Messages {
         let mut tap = self.tap.state();
         while let Some(&first) = self.input[self.unread.clone()].first() {
             if self.head.is_empty() && self.body == 0 {
+                tap.whole = tap.rows.len();
                 self.kind = first;
                 self.is_tapped = first == DATA_ROW && tap.wanted == Some(tap.request);
                 if self.is_tapped {
@@ -119,7 +120,10 @@ impl Messages {
                 tap.request += u64::from(self.kind == READY_FOR_QUERY);
             }
         }
-        if !tap.rows.is_empty() {
+        if self.head.is_empty() && self.body == 0 {
+            tap.whole = tap.rows.len();
+        }
+        if tap.whole > 0 {
             tap.consumer.take().into_iter().for_each(Waker::wake);
         }
         Ok(())
@@ -128,7 +132,7 @@ impl Messages {
     /// Reads into `input`, which is large only while the server keeps filling it.
     fn poll_fill(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let mut tap = self.tap.state();
-        if tap.rows.len() >= tap::CAPACITY {
+        if tap.rows.len() >= tap::CAPACITY && tap.whole > 0 {
             tap.producer = Some(context.waker().clone());
             return Poll::Pending;
         }

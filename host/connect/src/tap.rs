@@ -6,7 +6,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 
-/// The connection reads no further while this many bytes wait, so that the server slows down.
+/// The connection reads no further while this many bytes and a whole message wait, so that the server slows down.
 pub(crate) const CAPACITY: usize = 256 << 10;
 
 #[derive(Default)]
@@ -17,6 +17,8 @@ pub(crate) struct State {
     pub(crate) wanted: Option<u64>,
     /// Whole messages, except that the last one may be incomplete.
     pub(crate) rows: Vec<u8>,
+    /// The length of the whole messages in `rows`.
+    pub(crate) whole: usize,
     pub(crate) producer: Option<Waker>,
     pub(crate) consumer: Option<Waker>,
 }
@@ -40,18 +42,25 @@ impl RowTap {
     /// Takes the rows of this request from now on, or of none. Earlier rows are discarded.
     pub fn select(&self, request: Option<u64>) {
         let mut state = self.state();
-        (state.wanted, state.rows) = (request, Vec::new());
+        (state.wanted, state.rows, state.whole) = (request, Vec::new(), 0);
         state.producer.take().into_iter().for_each(Waker::wake);
     }
 
-    /// Appends the bytes that have arrived to `rows`.
+    /// Appends the whole messages that have arrived to `rows`. If that is empty, they are not copied.
     pub fn poll_take(&self, context: &Context<'_>, rows: &mut Vec<u8>) -> Poll<()> {
         let mut state = self.state();
-        if state.rows.is_empty() {
+        if state.whole == 0 {
             state.consumer = Some(context.waker().clone());
             return Poll::Pending;
         }
-        rows.append(&mut state.rows);
+        let whole = std::mem::take(&mut state.whole);
+        let incomplete = state.rows.split_off(whole);
+        let mut taken = std::mem::replace(&mut state.rows, incomplete);
+        if rows.is_empty() {
+            *rows = taken;
+        } else {
+            rows.append(&mut taken);
+        }
         state.producer.take().into_iter().for_each(Waker::wake);
         Poll::Ready(())
     }

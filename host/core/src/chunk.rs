@@ -344,6 +344,30 @@ impl Chunk {
         }
     }
 
+    /// Like [`Self::empty_like`], with room for a little more than this chunk's rows, so that filling it
+    /// copies nothing.
+    pub(crate) fn successor(&self) -> Self {
+        let room = |len: usize| len + len / 4;
+        let (mut next, rows) = (self.empty_like(), room(self.rows()));
+        next.timestamps.reserve(rows);
+        next.ops.reserve(rows);
+        next.ordinals.reserve(rows);
+        for (column, full) in next.columns.iter_mut().zip(&self.columns) {
+            match &mut column.values {
+                Values::Booleans(v) => v.reserve(rows),
+                Values::Ints(v) => v.reserve(rows),
+                Values::Uints(v) => v.reserve(rows),
+                Values::Floats(v) => v.reserve(rows),
+                Values::Texts(p) | Values::Bytes(p) => {
+                    p.offsets.reserve(rows);
+                    p.data
+                        .reserve(room(full.values.byte_len() - 4 * self.rows()));
+                }
+            }
+        }
+        next
+    }
+
     /// Number of rows.
     pub fn rows(&self) -> usize {
         self.timestamps.len()

@@ -83,9 +83,23 @@ impl RowBlock {
         Ok(())
     }
 
-    /// Adds complete `DataRow` messages until it is full, and returns their length. Returns `None` if
-    /// one is malformed.
-    pub(crate) fn push_messages(&mut self, messages: &[u8]) -> Option<usize> {
+    /// Adds the complete `DataRow` messages from the position `from` until it is full, and returns the
+    /// position of the rest. Returns `None` if one is malformed.
+    ///
+    /// An empty block that takes most of the messages keeps their buffer, and leaves a copy of the rest.
+    pub(crate) fn take_messages(&mut self, messages: &mut Vec<u8>, from: usize) -> Option<usize> {
+        let taken = self.push_spans(&messages[from..])?;
+        if from == 0 && self.data.is_empty() && taken > messages.len() / 2 {
+            let rest = messages.split_off(taken);
+            self.data = std::mem::replace(messages, rest);
+            return Some(0);
+        }
+        self.data.extend_from_slice(&messages[from..][..taken]);
+        Some(from + taken)
+    }
+
+    /// Adds the spans of the messages that fit, as if those followed `data`, and returns their length.
+    fn push_spans(&mut self, messages: &[u8]) -> Option<usize> {
         let (width, start, first) = (self.names.len(), self.data.len(), self.spans.len());
         let mut taken = 0;
         while start + taken < FULL_BYTES
@@ -104,7 +118,6 @@ impl RowBlock {
             }
             taken += message.len();
         }
-        self.data.extend_from_slice(&messages[..taken]);
         Some(taken)
     }
 }
@@ -178,8 +191,10 @@ mod tests {
         let messages = ROW.repeat(3);
         for split in 0..=messages.len() {
             let mut block = block();
-            let taken = block.push_messages(&messages[..split]).unwrap();
-            block.push_messages(&messages[taken..]).unwrap();
+            let mut received = messages[..split].to_vec();
+            let from = block.take_messages(&mut received, 0).unwrap();
+            received.extend(&messages[split..]);
+            block.take_messages(&mut received, from).unwrap();
             let rows = block.rows().map(|row| [row.value(0), row.value(1)]);
             assert!(rows.eq([[None, Some(&b"ab"[..])]; 3]));
         }
@@ -190,7 +205,7 @@ mod tests {
         for at in [4, 6, 14] {
             let (mut block, mut message) = (block(), ROW.to_vec());
             message[at] = 3;
-            assert_eq!(block.push_messages(&[ROW, &message].concat()), None);
+            assert_eq!(block.take_messages(&mut [ROW, &message].concat(), 0), None);
             assert!(block.is_empty());
         }
     }

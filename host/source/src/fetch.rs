@@ -75,17 +75,21 @@ impl Fetch {
         }
     }
 
-    /// Moves rows into `block` until it is full or no more have arrived.
+    /// Moves the next rows that have arrived into `block`.
     fn fill(&mut self, context: &Context<'_>, block: &mut RowBlock) -> Result<(), ServerError> {
         loop {
-            self.parsed += block
-                .push_messages(&self.messages[self.parsed..])
+            self.parsed = block
+                .take_messages(&mut self.messages, self.parsed)
                 .ok_or_else(malformed)?;
             if block.is_full() {
                 break;
             }
             self.messages.drain(..std::mem::take(&mut self.parsed));
-            if self.tap.poll_take(context, &mut self.messages).is_pending() {
+            // Further rows would be copied into this block, whereas the next one can keep their buffer.
+            // After the end, all must be taken before the FETCH counts as complete.
+            if (self.ended.is_none() && !block.is_empty())
+                || self.tap.poll_take(context, &mut self.messages).is_pending()
+            {
                 break;
             }
         }

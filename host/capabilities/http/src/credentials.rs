@@ -178,6 +178,9 @@ impl Credentials {
     /// The mask of the secrets that the server at `url` may know. Other secrets are not masked, or
     /// a guest could test guesses by having a server of its own echo them.
     pub(super) fn mask(&self, url: &Url) -> &Mask {
+        if self.values.is_empty() {
+            return &self.nothing;
+        }
         self.masks.get(&url.origin()).unwrap_or(&self.nothing)
     }
 }

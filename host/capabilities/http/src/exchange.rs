@@ -145,7 +145,11 @@ impl Shared {
         let stand_ins = self.options.stand_ins.iter();
         let endpoint = stand_ins.filter_map(|endpoint| endpoint.url(url)).next();
         let place = endpoint.as_ref().unwrap_or(url);
-        let Some(route) = self.routes.get(&place.origin()) else {
+        let other_origin = endpoint.as_ref().map(Url::origin);
+        let Some(route) = self
+            .routes
+            .get(other_origin.as_ref().unwrap_or(&ready.origin))
+        else {
             return Err(HttpError::Denied(self.options.policy.other_place(url)));
         };
         let client = timeout_at(ends, route.client()).await.map_err(|_| {
@@ -164,11 +168,11 @@ impl Shared {
             false => body::ACCEPTED,
         };
         headers.insert(ACCEPT_ENCODING, HeaderValue::from_static(encoding));
-        let request = client.request(ready.method.clone(), place.clone());
         budget.usage().traffic.record_sent(body.len());
         let exchange = async {
-            let request = request.headers(headers).body(body.clone()).build();
-            let mut request = request.map_err(|e| self.failure(e, url))?;
+            let mut request = reqwest::Request::new(ready.method.clone(), place.clone());
+            *request.headers_mut() = headers;
+            *request.body_mut() = Some(body.clone().into());
             gateway::declare_empty_body(&mut request);
             let response = client.execute(request).await;
             let response = response.map_err(|e| self.failure(e, url))?;

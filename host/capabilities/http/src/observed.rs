@@ -1,6 +1,10 @@
 //! Keeps a guest's failed requests for the sink's last failure, without their paths, headers or bodies.
 
+use std::sync::Arc;
+
 use mz_sink_sandbox::{Responses, TargetResponse};
+use reqwest::Method;
+use url::Origin;
 
 use crate::request::PreparedRequest;
 use crate::{HttpError, Response};
@@ -10,8 +14,8 @@ pub(crate) struct ObservedRequest {
     responses: Responses,
     number: u64,
     key: u64,
-    method: String,
-    origin: String,
+    method: Method,
+    origin: Arc<Origin>,
 }
 
 impl ObservedRequest {
@@ -20,8 +24,8 @@ impl ObservedRequest {
             number: responses.start(),
             responses,
             key,
-            method: request.method.to_string(),
-            origin: request.url.origin().ascii_serialization(),
+            method: request.method.clone(),
+            origin: request.origin.clone(),
         }
     }
 
@@ -33,15 +37,15 @@ impl ObservedRequest {
             }
             Ok(response) => {
                 let status = Some(response.status.to_string());
-                TargetResponse::new(self.origin, status, &response.body)
+                TargetResponse::new(self.origin.ascii_serialization(), status, &response.body)
             }
             // Omit the message, which may be about the host's own exchange of credentials.
             Err(HttpError::NotSent(_) | HttpError::MaybeSent(_)) => {
-                TargetResponse::new(self.origin, None, &[])
+                TargetResponse::new(self.origin.ascii_serialization(), None, &[])
             }
             Err(_) => return self.responses.set_handled(),
         };
-        response.method = Some(self.method);
+        response.method = Some(self.method.to_string());
         self.responses.failed(Some(self.key), response);
     }
 }

@@ -29,6 +29,8 @@ pub(super) fn of(kind: Kind, name: &str) -> String {
 
 /// The first placeholder in a text, with its name. If it has no end, the rest is its name.
 pub(super) fn first(text: &str) -> Option<(Kind, &str)> {
+    // Most headers have no brace, and a search for one character needs no preparation.
+    text.contains('{').then_some(())?;
     let found = Kind::ALL.into_iter().filter_map(|kind| {
         let at = text.find(kind.open())?;
         Some((at, kind))

@@ -30,7 +30,7 @@ const MAX_LOGIN_BYTES: usize = 4096;
 pub struct SinkQueue {
     quotas: Quotas,
     /// Has only granted origins. `None` if the guest handles 429 responses itself.
-    origins: Option<Mutex<HashMap<Origin, Arc<OriginQueue>>>>,
+    origins: Option<Mutex<HashMap<Arc<Origin>, Arc<OriginQueue>>>>,
     retries: AtomicU64,
 }
 
@@ -53,7 +53,7 @@ impl SinkQueue {
     fn of_origin(&self, request: &PreparedRequest) -> Option<Arc<OriginQueue>> {
         let origins = self.origins.as_ref()?.lock();
         let mut origins = origins.unwrap_or_else(PoisonError::into_inner);
-        Some(origins.entry(request.url.origin()).or_default().clone())
+        Some(origins.entry(request.origin.clone()).or_default().clone())
     }
 }
 

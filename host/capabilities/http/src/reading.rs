@@ -39,7 +39,8 @@ pub(super) fn read(text: &str) -> Result<Url, String> {
     let read_host = url.host_str().unwrap_or_default();
     let port = url.port_or_known_default().unwrap_or_default();
     let is_same = |other: &str| host.eq_ignore_ascii_case(other);
-    if !is_same(read_host) && !is_same(&format!("{read_host}:{port}")) {
+    let is_normalized = is_same(&url[Position::BeforeHost..Position::AfterPort]);
+    if !is_normalized && !is_same(read_host) && !is_same(&format!("{read_host}:{port}")) {
         return Err(format!(
             "has an ambiguous host, which not every parser reads as {read_host}; use that form"
         ));
@@ -47,7 +48,7 @@ pub(super) fn read(text: &str) -> Result<Url, String> {
     // The first slash can be left out.
     let rest = rest.strip_prefix('/').unwrap_or(rest);
     let sent = &url[Position::BeforePath..][1..];
-    if !percent_decode_str(rest).eq(percent_decode_str(sent)) {
+    if rest != sent && !percent_decode_str(rest).eq(percent_decode_str(sent)) {
         return wrong("has a dot segment in its path, or a trailing space; use the normalized URL");
     }
     Ok(url)

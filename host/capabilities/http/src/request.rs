@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use reqwest::Method;
 use reqwest::header::{AUTHORIZATION, HeaderMap, HeaderName, HeaderValue};
-use url::{Position, Url};
+use url::{Origin, Position, Url};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::basic::Login;
@@ -36,6 +36,8 @@ const PLACEHOLDER_IN_URL: &str = "a URL contains a `{{secret:NAME}}` placeholder
 pub(super) struct PreparedRequest {
     pub(super) method: Method,
     pub(super) url: Url,
+    /// The origin of `url`.
+    pub(super) origin: Arc<Origin>,
     /// The number of the grant that allows it.
     pub(super) grant: usize,
     pub(super) headers: HeaderMap,
@@ -176,6 +178,7 @@ pub(super) fn prepare(
             .map_or(options.timeout, |ms| Duration::from_millis(ms.into()))
             .min(options.timeout),
         method,
+        origin: Arc::new(url.origin()),
         url,
         credentials,
         _permit: budget.take(EXCHANGE + head.bytes)?,

@@ -19,9 +19,10 @@ pub(crate) fn parse(headers: &[(String, String)]) -> Option<Duration> {
     };
     let date = |name: &str| httpdate::parse_http_date(header(name)?).ok();
     let until_date = || {
+        let until = date("retry-after")?;
         // The server's clock may differ from ours.
         let now = date("date").unwrap_or_else(SystemTime::now);
-        Some(date("retry-after")?.duration_since(now).unwrap_or_default())
+        Some(until.duration_since(now).unwrap_or_default())
     };
     let delay = number("retry-after-ms", 1000.0)
         .or_else(|| number("retry-after", 1.0))

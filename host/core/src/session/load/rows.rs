@@ -119,7 +119,9 @@ impl Load {
         let view_end = tally.position + (expected - found);
         let has_last_row = self.cache.end + open.rows() as u64 >= view_end;
         if !has_last_row && open.byte_len() >= CHUNK_BYTES.min(config.memory_bytes / 4) {
+            let next = open.successor();
             self.seal();
+            self.open = Some(next);
         }
         Ok(self.tally.position - before)
     }
