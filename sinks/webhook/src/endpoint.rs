@@ -1,5 +1,6 @@
 //! Turns changes into events, and events into requests.
 
+use std::cell::OnceCell;
 use std::rc::Rc;
 
 use mz_sink_guest::event_format::EventFormat;
@@ -45,6 +46,8 @@ pub(crate) struct Endpoint {
     /// `None` if each request has one event.
     batch_format: Option<Format>,
     max_bytes: usize,
+    /// The URL and the headers, once they are rendered, if they are the same for all rows.
+    constant_head: OnceCell<Request>,
 }
 
 impl Endpoint {
@@ -102,6 +105,7 @@ impl Endpoint {
             event_format: config.event_format,
             batch_format: is_batch.then(|| config.format.unwrap_or(Format::Json)),
             max_bytes: config.max_bytes(),
+            constant_head: OnceCell::new(),
         })
     }
 
@@ -273,6 +277,9 @@ impl Endpoint {
     }
 
     fn head(&self, change: &Change, clock: &dyn Clock) -> Result<Request, Failure> {
+        if let Some(head) = self.constant_head.get() {
+            return Ok(head.clone());
+        }
         let row = if self.head_uses_rows() {
             let row = change.row().and_then(|row| change.with_text_key(&row));
             row.ok_or_else(|| self.url.rejection())?
@@ -304,6 +311,9 @@ impl Endpoint {
             let message =
                 format!("the URL and the headers have more than {MAX_HEAD_BYTES} characters");
             return Err(Failure::new("too-large", message));
+        }
+        if self.is_constant() {
+            self.constant_head.get_or_init(|| request.clone());
         }
         Ok(request)
     }
