@@ -147,6 +147,13 @@ pub trait BatchRows: Send {
         let _ = server_message;
         self.reject(row, category, message)
     }
+
+    /// Whether the rejected `row` got no dead letter, because it is sent again later. Internal.
+    #[doc(hidden)]
+    fn is_held(&self, row: u64) -> bool {
+        let _ = row;
+        false
+    }
 }
 
 /// A failure as the sink reports it.

@@ -24,8 +24,11 @@ use crate::ledger::{Entries, State, Version};
 use crate::types::{Guarantee, Op, Timestamp};
 pub use order::{Order, OrderBuilder, Selection};
 pub use piece_size::{PieceSize, Traffic};
-pub use settled::{BatchKey, Settled};
+pub use settled::{BatchKey, NextPiece, Settled};
 pub use verdicts::Verdicts;
+
+/// The state of a rejection in the ledger that was not final. See [`Settled`].
+pub const HELD: State = State::InFlight;
 
 /// The SDKs' error codes for HTTP status 409. Only such a row lets later ones go first. After any
 /// other failure, such as an outage, they may depend on it.
@@ -80,6 +83,8 @@ pub struct History {
     pub entries: Entries,
     /// The last row that the sink has rejected since the last commit.
     pub rejection: Option<Version>,
+    /// When a leased sink last delivered a row of any key.
+    pub last_progress: Option<Timestamp>,
 }
 
 /// Whether the sink gets a row.
@@ -272,6 +277,12 @@ impl Cohorts {
     }
 }
 
+/// Whether a write has failed because the target responded with 409.
+pub fn is_conflict(error: &SinkError) -> bool {
+    matches!(error, SinkError::Retryable(failure) | SinkError::Permanent(failure)
+        if CONFLICT.contains(&&*failure.code))
+}
+
 /// How a leased sink's write of one piece has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PieceOutcome {
@@ -293,7 +304,7 @@ impl PieceOutcome {
             (Ok(()), _) => Self::Delivered,
             _ if was_refused => Self::Throttled,
             (Err(SinkError::Permanent(_)), Some(Op::Put)) => Self::PutRefused,
-            (Err(SinkError::Retryable(failure)), Some(_)) if CONFLICT.contains(&&*failure.code) => {
+            (Err(error @ SinkError::Retryable(_)), Some(_)) if is_conflict(error) => {
                 Self::RowFailed
             }
             _ => Self::Failed,

@@ -463,6 +463,10 @@ impl BatchRows for BatchReader {
         self.pulls.part = None;
     }
 
+    fn is_held(&self, row: u64) -> bool {
+        self.has_held(row)
+    }
+
     fn reject(&mut self, row: u64, category: &str, message: &str) -> Result<u64, PullError> {
         self.reject_with_server_message(row, category, message, None)
     }
@@ -474,13 +478,13 @@ impl BatchRows for BatchReader {
         message: &str,
         server_message: Option<&str>,
     ) -> Result<u64, PullError> {
-        if self.hold_rejection(row, category) {
-            return Ok(0);
-        }
         self.block_until_ready(Access::Reject(row));
         if let Some((chunk, rows)) = self.load(Access::Reject(row))?
             && let Some(view) = self.views.get(chunk.view as usize)
         {
+            if self.hold_rejection(row, chunk.op(rows.start), category) {
+                return Ok(0);
+            }
             let refused = Refused {
                 is_snapshot: self.snapshot_of.contains(&chunk.view),
                 ..refused(view, &chunk, rows.start, category, message)

@@ -18,10 +18,11 @@ use std::sync::Arc;
 
 use mz_sink_protocol::batch::{Access, BatchRows, SinkError};
 use mz_sink_protocol::chunk::Chunk;
-use mz_sink_protocol::delivery::{PieceOutcome, Settled};
+use mz_sink_protocol::delivery::{PieceOutcome, Settled, is_conflict};
 use mz_sink_protocol::ledger::{Plan, Report};
 use mz_sink_protocol::release::CHUNK_BYTES;
 use mz_sink_protocol::session::{SessionError, Write};
+use mz_sink_protocol::types::Op;
 use tokio::sync::oneshot;
 use tracing::Instrument as _;
 
@@ -147,6 +148,11 @@ impl<S: Sink> Delivery<'_, S> {
             if rows.position < deletes && prepare.piece_size().was_free() {
                 max_rows = max_rows.min(deletes - rows.position);
             }
+            let next = prepare.settled().next_piece(prepare.mode.shares_target());
+            if let Some(end) = next.end {
+                let rows = rows.visible_before(end).saturating_sub(rows.position);
+                max_rows = max_rows.min(rows.max(1));
+            }
             let (Range { start, end }, chunks) = rows.take(max_rows).await.map_err(lost)?;
             if chunks.is_empty() {
                 // A batch without pieces is marked too, because that stores the tag of its checkpoint.
@@ -156,7 +162,12 @@ impl<S: Sink> Delivery<'_, S> {
                 }
                 return Ok(());
             }
-            self.send_piece(rows, start..end, chunks).await?;
+            if !self
+                .send_piece(rows, start..end, chunks, next.holds)
+                .await?
+            {
+                continue;
+            }
             let mut size = prepare.piece_size();
             size.delivered(end - start, prepare.traffic());
             if start < deletes && end >= deletes && size.was_free() {
@@ -165,20 +176,21 @@ impl<S: Sink> Delivery<'_, S> {
         }
     }
 
-    /// Marks, sends and confirms the `chunks` at `positions` of `rows`.
+    /// Marks, sends and confirms the `chunks` at `positions` of `rows`. Returns false if the whole
+    /// piece is held.
     async fn send_piece(
         &mut self,
         rows: &BatchReader,
         positions: Range<u64>,
         chunks: Vec<Arc<Chunk>>,
-    ) -> Result<(), Error> {
+        holds: bool,
+    ) -> Result<bool, Error> {
         let (prepare, views) = (self.prepare, &self.write.views);
         let mut marks = None;
         if let Some(ledger) = self.piece_ledger() {
             marks = Some(ledger.mark(views, &chunks, rows.progress()).await?);
         }
         let mut piece = rows.piece(chunks.clone(), Vec::new());
-        let holds = prepare.settled().holds_rejections();
         let held = holds.then(|| piece.hold_rejections());
         let sent = self.call(piece).await;
         let held = held.map(|held| lock(&held).clone()).unwrap_or_default();
@@ -193,15 +205,18 @@ impl<S: Sink> Delivery<'_, S> {
                 settled => settled?,
             }
         }
-        if holds && outcome == PieceOutcome::RowFailed {
-            rows.settle(positions.clone(), Settled::hold);
+        let has_only_puts =
+            |chunk: &Arc<Chunk>| (0..chunk.rows()).all(|row| chunk.op(row) == Op::Put);
+        if holds && sent.as_ref().is_err_and(is_conflict) && chunks.iter().all(has_only_puts) {
+            rows.settle(positions, Settled::hold);
+            return Ok(false);
         }
         sent?;
         for row in held.into_iter().map(|row| positions.start + row) {
             rows.settle(row..row + 1, Settled::hold);
         }
         rows.settle(positions, Settled::insert);
-        Ok(())
+        Ok(true)
     }
 
     async fn call(&mut self, piece: BatchReader) -> Result<(), SinkError> {

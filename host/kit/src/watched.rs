@@ -245,6 +245,10 @@ impl BatchRows for Pulled {
         self.rows.rewind();
     }
 
+    fn is_held(&self, row: u64) -> bool {
+        self.rows.is_held(row)
+    }
+
     fn reject(&mut self, row: u64, category: &str, message: &str) -> Result<u64, PullError> {
         self.tap
             .note(&format!("rejects row {row}: {message} ({category})"));

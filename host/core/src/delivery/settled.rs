@@ -5,8 +5,10 @@
 //! the sink, whose positions then count only the other rows.
 //!
 //! An interrupted batch is netted and reordered, so a put can overtake the update that frees its unique
-//! value. While an update is outstanding, a rejected row is therefore only *held*: it counts as settled
-//! until all other rows are, and is then sent again in another round.
+//! value. While an update is outstanding, a rejected put is therefore only *held*: it counts as settled
+//! until all other rows are, and is then sent again in another round. The held updates go first, for as
+//! long as some of them succeed. The ledger records a hold, and a later worker repeats it only if
+//! a row was delivered since, so that a load also ends if each run has only a few requests.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -73,6 +75,15 @@ impl BatchKey {
     }
 }
 
+/// The limits of a leased sink's next piece.
+#[derive(Clone, Copy, Debug)]
+pub struct NextPiece {
+    /// The position in the whole batch before which the piece must end.
+    pub end: Option<u64>,
+    /// Whether a put that the sink rejects must be [held](Settled::hold).
+    pub holds: bool,
+}
+
 /// The settled rows of the current batch. The default has no batch.
 #[derive(Default)]
 pub struct Settled {
@@ -84,6 +95,12 @@ pub struct Settled {
     /// The rows that the ledger has not yet been asked about.
     unchecked: RangeSet<u64>,
     held: RangeSet<u64>,
+    /// The number of rows in `held`.
+    held_count: u64,
+    /// The rows of this round that were held before.
+    repeated: RangeSet<u64>,
+    /// The repeated rows whose next rejection is final.
+    stalled: RangeSet<u64>,
     /// The updates in this round that a rejected row may be waiting for.
     updates: RangeSet<u64>,
     holds_update: bool,
@@ -166,32 +183,56 @@ impl Settled {
         }
     }
 
-    /// Whether a row that the sink rejects in its next piece must be [held](Self::hold).
-    pub fn holds_rejections(&self) -> bool {
+    /// Returns the limits of the piece that begins with the first unsettled row.
+    pub fn next_piece(&self, shares_target: bool) -> NextPiece {
+        let start = self.rows.get(&0).map_or(0, |rows| rows.end);
         let is_outstanding = |last: &Range<u64>| !self.rows.contains(&(last.end - 1));
-        self.holds_update || self.updates.last().is_some_and(is_outstanding)
+        let holds = self.holds_update || self.updates.last().is_some_and(is_outstanding);
+        let next = |rows: &RangeSet<u64>| rows.overlapping(start..u64::MAX).next().cloned();
+        let stalled = next(&self.stalled).map(|rows| {
+            if rows.start > start {
+                rows.start
+            } else {
+                rows.end
+            }
+        });
+        // A failed piece of several rows would make the sink the owner of keys that it has rejected.
+        let repeated = next(&self.repeated).filter(|_| shares_target);
+        let repeated = repeated.map(|rows| rows.start.max(start + 1));
+        NextPiece {
+            end: stalled.into_iter().chain(repeated).min(),
+            holds: holds && !self.stalled.contains(&start),
+        }
     }
 
-    /// Leaves `rows` to the next round.
+    /// Leaves `rows` to a later round.
     pub fn hold(&mut self, rows: Range<u64>) {
         self.holds_update |= self.updates.overlaps(&rows);
+        self.held_count += count(self.held.gaps(&rows));
         self.held.insert(rows.clone());
         self.has_advanced |= self.add(rows);
     }
 
-    /// Begins a round with the held rows, once all others are settled. Returns false if there are none.
+    /// Begins a round with held rows, once all others are settled. Returns false if there are none.
     pub fn next_round(&mut self) -> bool {
-        let held = std::mem::take(&mut self.held);
-        let updates = RangeSet::from_iter(self.updates.intersection(&held));
+        let updates = RangeSet::from_iter(self.updates.intersection(&self.held));
         // Without a delivered update, nothing has changed for the held rows.
         let has_updated = count(updates.iter().cloned()) < count(self.updates.iter().cloned());
-        let may_hold = has_updated && self.round < MAX_ROUNDS;
-        self.updates = if may_hold { updates } else { RangeSet::new() };
+        if has_updated && !updates.is_empty() && self.round < MAX_ROUNDS {
+            (self.repeated, self.updates) = (updates.clone(), updates);
+        } else {
+            (self.repeated, self.updates) = (self.held.clone(), RangeSet::new());
+        }
         (self.holds_update, self.is_pinned) = (false, false);
+        self.stalled.clear();
         self.round += 1;
-        self.count -= count(held.iter().cloned());
-        held.iter().for_each(|rows| self.rows.remove(rows.clone()));
-        !held.is_empty()
+        for rows in self.repeated.iter() {
+            self.count -= rows.end - rows.start;
+            self.held_count -= rows.end - rows.start;
+            self.rows.remove(rows.clone());
+            self.held.remove(rows.clone());
+        }
+        !self.repeated.is_empty()
     }
 
     /// Returns the rows that have never been passed to [`Self::decide`].
@@ -206,7 +247,8 @@ impl Settled {
             Some(order) => order.sorted(&rows),
             None => rows,
         };
-        self.updates = sorted(verdicts.updates);
+        (self.updates, self.repeated) = (sorted(verdicts.updates), sorted(verdicts.held));
+        self.stalled = sorted(verdicts.stalled);
         for rows in sorted(verdicts.withheld) {
             self.hidden.insert(rows.clone());
             self.add(rows);
@@ -223,9 +265,9 @@ impl Settled {
         self.hidden.clone()
     }
 
-    /// Returns the number of settled rows.
+    /// Returns the number of rows that are settled for good.
     pub fn count(&self) -> u64 {
-        self.count
+        self.count - self.held_count
     }
 
     /// Returns the sink's position of its first row that is not settled.
@@ -303,7 +345,7 @@ mod tests {
         while rounds.is_empty() || settled.next_round() {
             let rows = Vec::from_iter(settled.hide().gaps(&(0..10)).flatten());
             for row in rows.iter().copied() {
-                if [0, 2, 9].contains(&row) && settled.holds_rejections() {
+                if [0, 2, 9].contains(&row) && settled.next_piece(false).holds {
                     settled.hold(row..row + 1);
                     assert!(!settled.positions().contains(&row));
                 } else {
@@ -312,6 +354,6 @@ mod tests {
             }
             rounds.push(rows.len());
         }
-        assert_eq!((rounds, settled.count()), (vec![10, 3, 3], 10));
+        assert_eq!((rounds, settled.count()), (vec![10, 1, 3], 10));
     }
 }

@@ -48,6 +48,7 @@ fn a_row_is_sent_unless_an_attempt_at_its_batch_has_settled_it() {
         let history = History {
             entries: Entries(Vec::from_iter(entry.map(|entry| (version(entry), true)))),
             rejection: rejection.map(version),
+            last_progress: None,
         };
         let op = if state == Deleted {
             Op::Delete

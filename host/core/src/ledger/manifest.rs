@@ -173,6 +173,9 @@ pub struct Manifest {
     /// The value of `sequence` at the first attempt at the uncommitted batch.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub batch_start: Option<u64>,
+    /// The sequence number of the last row that a leased sink has delivered.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_delivery: Option<u64>,
     /// The rows of the uncommitted batch that the sink has rejected, by view name. Unlike the tables,
     /// these runs have each row's digest, so that a later attempt recognises the row.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -199,6 +202,7 @@ impl Manifest {
             progress: None,
             sequence: None,
             batch_start: None,
+            last_delivery: None,
             rejected: BTreeMap::new(),
         }
     }

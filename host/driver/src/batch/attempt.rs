@@ -253,17 +253,21 @@ impl BatchReader {
         }
     }
 
-    /// Makes this piece collect its rejected rows instead of writing dead letters.
+    /// Makes this piece collect its rejected puts instead of writing dead letters.
     pub(crate) fn hold_rejections(&mut self) -> HeldRows {
         self.attempt.held.insert(HeldRows::default()).clone()
     }
 
-    /// Collects a rejected `row`, unless its rejection is final. No other row can help one that waits
-    /// for a record.
-    pub(super) fn hold_rejection(&self, row: u64, category: &str) -> bool {
+    /// Collects a rejected `row`, unless its rejection is final. Deletes must precede the puts, and no
+    /// other row can help one that waits for a record.
+    pub(super) fn hold_rejection(&self, row: u64, op: Op, category: &str) -> bool {
         let held = self.attempt.held.as_ref();
-        let held = held.filter(|_| row < self.info.rows && category != AWAITS_RECORD);
+        let held = held.filter(|_| op == Op::Put && category != AWAITS_RECORD);
         held.map(|held| lock(held).insert(row)).is_some()
+    }
+
+    pub(super) fn has_held(&self, row: u64) -> bool {
+        (self.attempt.held.as_ref()).is_some_and(|held| lock(held).contains(&row))
     }
 }
 

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use mz_sink_protocol::chunk::Chunk;
-use mz_sink_protocol::delivery::PieceOutcome;
+use mz_sink_protocol::delivery::{HELD, PieceOutcome};
 use mz_sink_protocol::ledger::{Layout, RowCodec, Run, RunBuilder, Table, Version};
 use mz_sink_protocol::types::{Op, View};
 
@@ -125,6 +125,7 @@ impl Ledger {
             if is_delivered && rejected.is_empty() && held.is_empty() {
                 let mut mark = mark;
                 mark.confirmed = true;
+                self.log.manifest.last_delivery = self.log.manifest.sequence;
                 table.runs.push(mark);
                 self.log.manifest.tables.insert(name, table);
                 continue;
@@ -138,13 +139,18 @@ impl Ledger {
                 for ((key, sent), earlier) in keys.iter().zip(versions).zip(earlier) {
                     let is_own = !is_shared || earlier.may_be_present();
                     let is_rejected = rejected.contains(key);
-                    let is_refused = is_rejected || held.contains(&(name.clone(), key.clone()));
-                    if let Some(state) = outcome.state(sent.state, is_refused, is_own) {
+                    let is_held = held.contains(&(name.clone(), key.clone()));
+                    if let Some(state) = outcome.state(sent.state, is_rejected || is_held, is_own) {
                         settled.push(key, Version::new(sent.time, state));
                     }
                     // In a failed piece, the rejection may be that of an earlier change of the key.
                     if is_rejected && is_delivered {
                         rejected_rows.push(key, sent);
+                    } else if is_held {
+                        rejected_rows.push(key, Version::new(sent.time, HELD));
+                    } else if is_delivered {
+                        let last = &mut self.log.manifest.last_delivery;
+                        *last = Some(sent.time).max(*last);
                     }
                 }
             }

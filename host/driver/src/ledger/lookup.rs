@@ -33,6 +33,7 @@ impl Ledger {
         let histories = histories.map(|(entries, rejected)| History {
             entries,
             rejection: rejected.newest(),
+            last_progress: self.log.manifest.last_delivery,
         });
         Ok(versions.into_iter().zip(histories).collect())
     }

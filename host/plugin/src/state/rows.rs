@@ -301,7 +301,7 @@ impl State {
             limits.reject_bytes,
         )?;
         // The dead letter of a key that was already waiting replaces its earlier one.
-        if bytes > 0 || category != AWAITS_RECORD {
+        if (bytes > 0 || category != AWAITS_RECORD) && !lent.rows.is_held(row) {
             account.refuse()?;
         }
         self.clocks.progress();

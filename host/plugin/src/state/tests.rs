@@ -42,6 +42,11 @@ impl BatchRows for Parts {
         self.next = 0;
     }
 
+    fn is_held(&self, row: u64) -> bool {
+        let refused = self.refused.lock().expect("the rows");
+        refused.contains(&(row, "held".to_owned()))
+    }
+
     fn reject(&mut self, row: u64, _: &str, message: &str) -> Result<u64, PullError> {
         match message {
             "not there" => return Err(PullError::Limit("no such row".to_owned())),
@@ -301,12 +306,17 @@ fn rows_refused_by_a_former_instance_count() {
 }
 
 #[test]
-fn a_key_that_is_waiting_already_does_not_count_again() {
+fn a_held_row_and_a_key_that_is_waiting_already_do_not_count() {
     let mut state = state(Limits {
         reject_rows_in_all: 1,
         ..Limits::default()
     });
-    for (message, is_allowed) in [("first", true), ("again", true), ("another key", false)] {
+    for (message, is_allowed) in [
+        ("held", true),
+        ("first", true),
+        ("again", true),
+        ("another key", false),
+    ] {
         let handle = batch(lend(&mut state, two_rows(), Refusals::default()));
         let category = mz_sink_protocol::delivery::AWAITS_RECORD.into();
         let rejected = changes::HostBatch::reject(&mut state, handle, 0, category, message.into());

@@ -382,6 +382,10 @@ impl BatchRows for TrackedRows {
         self.0.seek(row)
     }
 
+    fn is_held(&self, row: u64) -> bool {
+        self.0.is_held(row)
+    }
+
     fn reject(&mut self, row: u64, category: &str, message: &str) -> Result<u64, PullError> {
         self.0.reject(row, category, message)
     }

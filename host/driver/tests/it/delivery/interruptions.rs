@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use mz_sink_protocol::delivery::DeliveryMode;
 
-use super::deployment::Deployment;
+use super::deployment::{Deployment, PLENTY};
 use super::source::{Change, Rows};
 use super::target::{OnDuplicate, Received, Stop};
 use super::{EVENTS, EXCLUSIVE, RESUMABLE, SHARED, put};
@@ -171,7 +171,7 @@ async fn a_view_that_changes_between_interruptions_arrives_whole() {
 #[tokio::test(start_paused = true)]
 async fn a_put_that_overtakes_the_update_that_frees_its_value_is_sent_again() {
     for mode in [EXCLUSIVE, SHARED] {
-        for on_duplicate in [OnDuplicate::Reject, OnDuplicate::Retry] {
+        for on_duplicate in [OnDuplicate::Reject, OnDuplicate::Retry, OnDuplicate::Stop] {
             for (is_snapshot, requests) in [(true, 99), (false, 99), (true, 3), (false, 3)] {
                 let case = format!("{mode:?}, {on_duplicate:?}, {is_snapshot}, {requests}");
                 let sink = Deployment::new(mode);
@@ -205,4 +205,56 @@ async fn a_put_that_overtakes_the_update_that_frees_its_value_is_sent_again() {
             }
         }
     }
+}
+
+/// Interrupts a batch of 40 rows, and then changes the first 30, of which `bad` gives some a bad value.
+async fn interrupted_updates(mode: DeliveryMode, bad: fn(u64) -> bool) -> Deployment {
+    let sink = Deployment::new(mode);
+    sink.service().rejects.push("bad");
+    sink.catch_up().await;
+    sink.commit((0..40).map(|id| put(id, "old")));
+    assert!(!sink.run(35, Stop::Quota).await);
+    sink.commit((0..30).map(|id| put(id, if bad(id) { "bad" } else { "new" })));
+    sink
+}
+
+#[tokio::test(start_paused = true)]
+async fn rows_that_are_always_rejected_become_dead_letters_under_any_quota() {
+    for mode in [EXCLUSIVE, SHARED] {
+        for requests in [9, 20, PLENTY] {
+            let sink = interrupted_updates(mode, |id| id % 3 > 0).await;
+            let mut runs = 1;
+            while !sink.run(requests, Stop::Quota).await {
+                runs += 1;
+                assert!(runs * requests < 140, "{mode:?}, {requests}");
+            }
+            let keys = BTreeSet::from_iter(sink.letters().into_iter().map(|letter| letter.key));
+            assert_eq!(keys.len(), 20, "{mode:?}, {requests}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_held_key_of_another_writer_is_never_deleted() {
+    for requests in 0..12 {
+        let sink = interrupted_updates(SHARED, |_| false).await;
+        let foreign = Rows::from_iter((50..56).map(|id| (id, "foreign".into())));
+        sink.service().rows.extend(foreign.clone());
+        sink.commit(foreign.keys().map(|id| put(*id, "bad")));
+        // The foreign keys go before the updates, and the quota ends when they are sent again.
+        sink.run(40 + requests, Stop::Quota).await;
+        sink.commit(foreign.keys().map(|id| (*id, None)));
+        sink.catch_up().await;
+        assert_eq!(sink.service().rows.split_off(&50), foreign, "{requests}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_delete_that_conflicts_still_precedes_the_puts() {
+    let sink = interrupted_updates(EXCLUSIVE, |_| false).await;
+    sink.commit([(33, None)]);
+    sink.service().conflicts = 1;
+    sink.service().received.clear();
+    sink.catch_up().await;
+    assert_eq!(sink.service().received[0].change, (33, None));
 }

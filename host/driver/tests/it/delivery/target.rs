@@ -51,6 +51,8 @@ pub struct Service {
     /// How the sink reports a duplicate value.
     pub on_duplicate: OnDuplicate,
     pub is_down: bool,
+    /// How many of the next requests get a retryable 409.
+    pub conflicts: u32,
     /// Whether the ids `2n` and `2n + 1` name one record, like two spellings of a key.
     pub folds_keys: bool,
     /// The sink rejects the rows whose value begins with one of these categories.
@@ -77,6 +79,10 @@ impl Service {
     fn apply(&mut self, received: Received) -> Result<Option<&'static str>, SinkError> {
         if self.is_down {
             return Err(SinkError::Retryable(failure("http-503")));
+        }
+        if self.conflicts > 0 {
+            self.conflicts -= 1;
+            return Err(SinkError::Retryable(failure("http-409")));
         }
         let id = self.record_of(received.change.0);
         match &received.change.1 {
