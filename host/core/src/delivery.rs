@@ -291,7 +291,8 @@ pub enum PieceOutcome {
     Throttled,
     /// The piece was a single put, and failed for good. Another writer may have its key.
     PutRefused,
-    /// The piece was a single row, and failed. The row may depend on one that comes after it.
+    /// The piece was a single row, and met a conflict: with a row that comes after it, or with the
+    /// record of another writer.
     RowFailed,
     /// Any of the rows may have reached the target.
     Failed,
@@ -311,6 +312,11 @@ impl PieceOutcome {
         }
     }
 
+    /// Whether every row that the sink has not rejected stays in doubt, as after a crash.
+    pub fn leaves_in_doubt(self, shares_target: bool) -> bool {
+        self == Self::Failed || (self == Self::Throttled && !shares_target)
+    }
+
     /// Returns the ledger's entry for a row that was `sent` in the piece, if it gets one. `is_own`
     /// says whether the sink could delete the key before this piece. A row that has not reached the
     /// target does not give it that right.
@@ -324,8 +330,7 @@ impl PieceOutcome {
             _ if is_rejected => Some(refused),
             Self::Delivered => Some(sent),
             Self::Throttled => is_own.then_some(State::InFlight),
-            Self::PutRefused => Some(refused),
-            Self::RowFailed => Some(State::Rejected),
+            Self::PutRefused | Self::RowFailed => Some(refused),
             Self::Failed => Some(State::InFlight),
         }
     }

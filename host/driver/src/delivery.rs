@@ -143,12 +143,15 @@ impl<S: Sink> Delivery<'_, S> {
         let prepare = self.prepare;
         let deletes = rows.visible_before(prepare.settled().leading_deletes);
         loop {
+            let next = prepare.settled().next_piece(prepare.mode.shares_target());
+            if !next.holds {
+                prepare.piece_size().widen();
+            }
             let mut max_rows = prepare.piece_size().begin(prepare.traffic());
             // Deletes that cost nothing, as for a sink that never deletes, say nothing about its puts.
             if rows.position < deletes && prepare.piece_size().was_free() {
                 max_rows = max_rows.min(deletes - rows.position);
             }
-            let next = prepare.settled().next_piece(prepare.mode.shares_target());
             if let Some(end) = next.end {
                 let rows = rows.visible_before(end).saturating_sub(rows.position);
                 max_rows = max_rows.min(rows.max(1));
@@ -176,11 +179,11 @@ impl<S: Sink> Delivery<'_, S> {
         }
     }
 
-    /// Marks, sends and confirms the `chunks` at `positions` of `rows`. Returns false if the whole
-    /// piece is held.
+    /// Marks, sends and confirms the `chunks` at `positions` of `rows`. Returns false if a conflict
+    /// has held its only row, or if it must be sent again in smaller pieces.
     async fn send_piece(
         &mut self,
-        rows: &BatchReader,
+        rows: &mut BatchReader,
         positions: Range<u64>,
         chunks: Vec<Arc<Chunk>>,
         holds: bool,
@@ -202,13 +205,19 @@ impl<S: Sink> Delivery<'_, S> {
             match ledger.settle(marks, outcome, &held).await {
                 // The sink's error comes first, because it may have ended the sink's instance.
                 Err(error) if sent.is_err() => ledger.abandon_progress(&error),
-                settled => settled?,
+                Ok(true) => prepare.settled().record_delivery(),
+                settled => _ = settled?,
             }
         }
         let has_only_puts =
             |chunk: &Arc<Chunk>| (0..chunk.rows()).all(|row| chunk.op(row) == Op::Put);
         if holds && sent.as_ref().is_err_and(is_conflict) && chunks.iter().all(has_only_puts) {
-            rows.settle(positions, Settled::hold);
+            if only_op.is_some() {
+                rows.settle(positions, Settled::hold);
+            } else {
+                (prepare.piece_size()).narrow(positions.end - positions.start, prepare.traffic());
+                rows.position = positions.start;
+            }
             return Ok(false);
         }
         sent?;

@@ -36,6 +36,14 @@ pub struct Traffic {
     pub mutations: u64,
 }
 
+impl Traffic {
+    /// Whether only one request since `then` could change the target, and every request got a response.
+    /// If it was refused, nothing is on its way any more.
+    pub fn has_one_mutation_since(&self, then: &Self) -> bool {
+        self.mutations == then.mutations + 1 && self.errors == then.errors
+    }
+}
+
 /// The size of a sink's next piece. The methods take the sink's counters, or `None` if it has none.
 pub struct PieceSize {
     rows: u64,
@@ -51,6 +59,8 @@ pub struct PieceSize {
     window: u64,
     last_window: u64,
     min_factor: u64,
+    /// The limit while the rows that conflict are being found, and whether it may grow again.
+    narrowed: Option<(u64, bool)>,
 }
 
 impl Default for PieceSize {
@@ -65,6 +75,7 @@ impl Default for PieceSize {
             window: 0,
             last_window: 0,
             min_factor: MIN_FACTOR,
+            narrowed: None,
         }
     }
 }
@@ -73,11 +84,15 @@ impl PieceSize {
     /// Starts a piece, and returns its maximum number of rows.
     pub fn begin(&mut self, now: Option<Traffic>) -> u64 {
         self.start = now.unwrap_or_default();
-        self.rows
+        self.narrowed
+            .map_or(self.rows, |(rows, _)| rows.min(self.rows))
     }
 
     /// Records that the current piece was delivered, with `rows` rows.
     pub fn delivered(&mut self, rows: u64, now: Option<Traffic>) {
+        if let Some((limit, true)) = &mut self.narrowed {
+            *limit = limit.saturating_mul(2);
+        }
         let Some(now) = now else {
             return self.resize(u64::MAX, rows);
         };
@@ -129,6 +144,22 @@ impl PieceSize {
         now.is_some_and(|now| {
             now.refusals > self.start.refusals && now.mutations == self.start.mutations
         })
+    }
+
+    /// Records that one of the `rows` in the current piece has met a conflict. A sink with one request
+    /// for a piece bisects it. Any other sends single rows, because each failure costs it a lease.
+    pub fn narrow(&mut self, rows: u64, now: Option<Traffic>) {
+        let bisects = now.is_some_and(|now| now.has_one_mutation_since(&self.start));
+        self.narrowed = Some(if bisects {
+            (rows / 2, true)
+        } else {
+            (1, false)
+        });
+    }
+
+    /// Ends the effect of [`Self::narrow`].
+    pub fn widen(&mut self) {
+        self.narrowed = None;
     }
 
     /// Records a failure.

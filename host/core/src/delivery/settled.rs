@@ -205,6 +205,11 @@ impl Settled {
         }
     }
 
+    /// Records that the sink has delivered a row, which may help any row that was held before.
+    pub fn record_delivery(&mut self) {
+        self.stalled.clear();
+    }
+
     /// Leaves `rows` to a later round.
     pub fn hold(&mut self, rows: Range<u64>) {
         self.holds_update |= self.updates.overlaps(&rows);

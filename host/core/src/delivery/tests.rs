@@ -99,7 +99,7 @@ fn a_foreign_key_becomes_the_sinks_own_only_if_its_put_may_have_arrived() {
     for (outcome, is_rejected, expected) in [
         (Delivered, false, true),
         (Failed, false, true),
-        (RowFailed, false, true),
+        (RowFailed, false, false),
         (Delivered, true, false),
         (Throttled, false, false),
         (PutRefused, false, false),

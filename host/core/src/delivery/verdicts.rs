@@ -46,9 +46,11 @@ impl Verdicts {
             .extend(last_turn.map(|time| (position, time)));
         let is_interrupted = matches!(pass, Pass::Repeated { .. } | Pass::Continued { .. });
         if mode.is_leased() && is_interrupted && op == Op::Put {
-            let is_row = |state| matches!(state, State::Present(_) | State::InFlight);
+            let is_other_row = |state| {
+                matches!(state, State::Present(_) | State::InFlight) && state != change.state
+            };
             let (entries, delivered) = (&history.entries.0, history.entries.last_delivery());
-            if entries.iter().any(|(entry, _)| is_row(entry.state)) {
+            if entries.iter().any(|(entry, _)| is_other_row(entry.state)) {
                 self.updates.insert(row.clone());
             }
             let is_held = |last: &Version| last.state == HELD && Some(last.time) >= delivered;

@@ -15,6 +15,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use mz_sink_protocol::batch::{BatchInfo, BatchRows, Failure, SinkError};
+use mz_sink_protocol::delivery::is_conflict;
 use mz_sink_protocol::renewal::{MAX_EXTENSION, closed, extension_of, holder_of, is_closed};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
@@ -146,9 +147,14 @@ impl Claim {
     ) -> Result<(), SinkError> {
         self.begin(rows.info().epoch, expected).await;
         let lease = self.check(store, expected).await?;
-        let write = boxed(|| sink.write(rows, None, next.to_owned()));
+        let (before, write) = (
+            self.traffic(),
+            boxed(|| sink.write(rows, None, next.to_owned())),
+        );
         let written = self.guard(write, store, expected, lease).await;
-        if written.is_err() {
+        let is_refused =
+            |error| is_conflict(error) && self.traffic().has_one_mutation_since(&before);
+        if written.as_ref().is_err_and(|error| !is_refused(error)) {
             self.not_before = Instant::now() + self.terms.duration;
         }
         self.record(&written);

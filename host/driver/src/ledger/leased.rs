@@ -107,14 +107,16 @@ impl Ledger {
     }
 
     /// Records the `outcome` of a piece in memory. The rows with the `held` keys were rejected, but are
-    /// sent again.
+    /// sent again. Returns whether any row was delivered.
     pub(crate) async fn settle(
         &mut self,
         Marks(marks): Marks,
         outcome: PieceOutcome,
         held: &BTreeSet<(String, Vec<u8>)>,
-    ) -> Result<(), Error> {
+    ) -> Result<bool, Error> {
         let is_delivered = outcome == PieceOutcome::Delivered;
+        let (is_shared, last_delivery) =
+            (self.mode.shares_target(), self.log.manifest.last_delivery);
         for (name, mark) in marks {
             let Some(mut table) = self.log.manifest.tables.get(&name).cloned() else {
                 continue;
@@ -122,7 +124,12 @@ impl Ledger {
             table.runs.retain(|run| *run != mark);
             let rejected = self.rejections.iter().flat_map(|all| all.take(&name));
             let rejected = BTreeSet::from_iter(rejected.map(|(key, _)| key));
-            if is_delivered && rejected.is_empty() && held.is_empty() {
+            let is_plain = rejected.is_empty() && held.is_empty();
+            // Unlike new entries, the mark shows a later worker which rows have changed since.
+            if is_plain && outcome.leaves_in_doubt(is_shared) {
+                continue;
+            }
+            if is_plain && is_delivered {
                 let mut mark = mark;
                 mark.confirmed = true;
                 self.log.manifest.last_delivery = self.log.manifest.sequence;
@@ -131,7 +138,6 @@ impl Ledger {
                 continue;
             }
             let (mut settled, mut rejected_rows) = (RunBuilder::default(), RunBuilder::default());
-            let is_shared = self.mode.shares_target();
             for page in mark.pages.clone() {
                 let (keys, versions) = self.log.entries(page).await?;
                 let runs = if is_shared { &table.runs[..] } else { &[] };
@@ -163,7 +169,7 @@ impl Ledger {
             self.log.retire(&[mark]);
             self.add_rejected(&name, &mut rejected_rows).await?;
         }
-        Ok(())
+        Ok(self.log.manifest.last_delivery != last_delivery)
     }
 
     /// Stores the outcome of the last piece, unless the batch's commit is about to do that. `error` is

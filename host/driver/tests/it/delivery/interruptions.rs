@@ -258,3 +258,26 @@ async fn a_delete_that_conflicts_still_precedes_the_puts() {
     sink.catch_up().await;
     assert_eq!(sink.service().received[0].change, (33, None));
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_unchanged_load_sends_each_rejected_row_about_once() {
+    for mode in [EXCLUSIVE, SHARED] {
+        let sink = Deployment::new(mode);
+        sink.service().rejects.push("bad");
+        sink.commit((0..100).map(|id| put(id, if id % 3 == 0 { "bad" } else { "good" })));
+        while !sink.run(40, Stop::Quota).await {}
+        let requests = sink.service().traffic.mutations;
+        assert!(requests <= 116, "{mode:?}: {requests}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn conflicts_with_outstanding_updates_do_not_each_cost_a_lease() {
+    let sink = interrupted_updates(EXCLUSIVE, |_| false).await;
+    sink.service().conflicts = 20;
+    let started = tokio::time::Instant::now();
+    sink.catch_up().await;
+    // The clock is paused. One lease is the predecessor's.
+    assert!(started.elapsed().as_secs() < 20, "{:?}", started.elapsed());
+    assert_eq!(sink.view(), sink.service().rows.clone());
+}
