@@ -3,6 +3,7 @@
 //! The component runs in this process, as in the real program, and writes to a real store. Its
 //! instance is never replaced here, so memory that it does not free becomes visible.
 
+use std::ops::Deref as _;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -128,7 +129,7 @@ fn open(name: &str, store: &Server) -> Result<PluginSink> {
         ..EngineOptions::default()
     })?;
     // The cache has optimised code only in a full run.
-    let engine = engine.with_baseline_compiler();
+    let engine = engine.deref().clone().with_baseline_compiler();
     let url = store.url();
     let http = HttpClient::new(HttpOptions {
         policy: HttpPolicy::parse(&[HttpGrant::to(&url)], &[])?,

@@ -215,7 +215,7 @@ async fn an_object_that_cannot_be_read_is_named_with_the_remedy() {
         &world,
         &keyless,
         1,
-        &["error[no-key]", "source.key is missing", "k, v"],
+        &["error[no-key]", "source.key is missing", r#""k", "v""#],
     )
     .await;
     let wrong = edited(&config, "key = [\"k\"]", "key = [\"kk\"]");

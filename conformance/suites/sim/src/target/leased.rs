@@ -30,6 +30,10 @@ impl Target {
             return Ok(());
         }
         for (view, identity) in stored.views.iter().enumerate() {
+            // A claim can be renewed in the middle of a snapshot at the committed frontier.
+            if identity.needs_snapshot {
+                continue;
+            }
             let shard = identity.shard.as_ref();
             let shard = shard.and_then(|name| world.shard_named(name));
             let shard = &world.shards[shard.ok_or("the checkpoint names no shard")?];

@@ -97,7 +97,10 @@ async fn a_row_takes_the_types_that_its_fields_ask_for() {
     );
     let error = change.row::<(&str, i64)>().unwrap_err();
     assert_eq!(error.code(), "row-mismatch");
-    assert!(error.to_string().contains("of t: column \"b\""), "{error}");
+    assert!(
+        error.to_string().contains(r#"of "t": column "b""#),
+        "{error}"
+    );
     assert!(!format!("{batch:?} {change:?}").contains("Paid"));
 }
 
