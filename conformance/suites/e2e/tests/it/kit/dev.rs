@@ -96,7 +96,7 @@ async fn a_live_table_and_its_worker_are_not_disturbed() {
     says(
         &end(dev).await,
         0,
-        &[&target, "as the sink e2e-dev", "typed"],
+        &[&target, "as the sink \"e2e-dev", "typed"],
     );
     assert_eq!(own_table().await, None);
 
@@ -106,7 +106,7 @@ async fn a_live_table_and_its_worker_are_not_disturbed() {
     let per_view = format!("{deployed}\n[sink.tables.{view}]\nname = '{view}'\n");
     for (overrides, code, message) in [
         ("", 2, "help: add `tables = {}` to [test.sink]"),
-        ("[test.sink]\ntables = {}", 0, "as the sink e2e-dev"),
+        ("[test.sink]\ntables = {}", 0, "as the sink \"e2e-dev"),
     ] {
         std::fs::write(&file, format!("{per_view}{overrides}")).unwrap();
         let dev = start(&guest("postgres").unwrap(), &file, &table.name);

@@ -261,7 +261,7 @@ impl<'a> Fixture<'a> {
             (
                 other_tenant(&self.tenant, "rival", "namespaces", json!(["shop"])),
                 "NamespaceConflict",
-                "SinkTenant shop",
+                "SinkTenant \"shop\"",
             ),
         ];
         let mut resources: Vec<_> = cases
