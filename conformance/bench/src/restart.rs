@@ -10,7 +10,7 @@ use crate::process;
 use crate::program::{Lineup, Program};
 use crate::spread::Spread;
 
-/// What to measure.
+/// The size of the `restart` benchmark.
 #[derive(clap::Args)]
 pub struct Arguments {
     /// Sinks in the process, all of one tenant.
