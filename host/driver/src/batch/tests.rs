@@ -1,11 +1,17 @@
 //! Tests how a sink pulls rows from a [`BatchReader`].
 #![allow(clippy::unwrap_used, reason = "only tests use it")]
 
+use std::io;
+use std::sync::Mutex;
+
 use mz_sink_protocol::chunk::{Value, Values};
-use mz_sink_protocol::types::{Column, ColumnType, Op};
+use mz_sink_protocol::release::Segment;
+use mz_sink_protocol::session::Write;
+use mz_sink_protocol::types::{Column, ColumnType, Envelope, Op};
 
 use super::*;
-use crate::spill::SpillFiles;
+use crate::dead_letter::DeadLetters;
+use crate::spill::{Spill, SpillFiles};
 
 /// A dead-letter log that records the id of each rejected row.
 #[derive(Default)]

@@ -1,0 +1,147 @@
+//! Chooses the rows of a write, and the form in which the sink sees them.
+
+use std::io;
+use std::sync::{Arc, Mutex};
+
+use mz_sink_protocol::batch::{PullError, SinkError};
+use mz_sink_protocol::dead_letter::KEY_VIOLATION;
+use mz_sink_protocol::delivery::{BatchKey, DeliveryMode, PieceSize, Settled};
+use mz_sink_protocol::release::{STREAMED, Segment};
+use mz_sink_protocol::session::{DeadLetter, Write};
+use mz_sink_protocol::types::{Envelope, View};
+use mz_sink_protocol::{netting, pairing};
+
+use super::{BatchReader, Part, RowRequests, load, lost, refused};
+use crate::dead_letter::DeadLetters;
+use crate::disk::blocking;
+use crate::progress::Progress;
+use crate::sink::Meter;
+use crate::spill::Spill;
+
+/// Turns a [`Write`] into a [`BatchReader`], from which a sink pulls the rows.
+#[derive(Clone)]
+pub(crate) struct Prepare {
+    pub(crate) spill: Spill,
+    pub(crate) requests: RowRequests,
+    pub(crate) dead_letters: Arc<dyn DeadLetters>,
+    pub(crate) settled: Arc<Mutex<Settled>>,
+    /// The `buffer.memory` setting, in bytes.
+    pub(crate) memory: usize,
+    /// Whether the sink gets [previous rows](pairing).
+    pub(crate) pairs_rows: bool,
+    pub(crate) mode: DeliveryMode,
+    pub(crate) envelope: Envelope,
+    pub(crate) meter: Option<Meter>,
+    pub(crate) piece_size: Arc<Mutex<PieceSize>>,
+    pub(crate) progress: Arc<Progress>,
+}
+
+impl Prepare {
+    /// Returns the rows of `write`. With `net`, those are only the last change of each key.
+    pub(crate) fn batch(&self, write: &Write, net: bool) -> Result<BatchReader, SinkError> {
+        let (mut parts, segments) = self
+            .parts(&write.views, &write.segments, &write.info.snapshot_of)
+            .map_err(lost)?;
+        if net {
+            parts = self.net(write).map_err(lost)?;
+        }
+        let views = self.sink_views(&write.views);
+        Ok(BatchReader {
+            key: BatchKey::new(&write.info, net, &segments),
+            is_netted: net,
+            ..BatchReader::new(self, write.info.clone(), views, parts)
+        })
+    }
+
+    /// Splits `segments` into parts. Also returns the segments with their row counts as the sink
+    /// sees them, which pairing can reduce.
+    fn parts(
+        &self,
+        views: &[View],
+        segments: &[Segment],
+        snapshot_of: &[u32],
+    ) -> Result<(Vec<Part>, Vec<Segment>), PullError> {
+        if self.pairs_rows {
+            return self.pair(views, segments, snapshot_of);
+        }
+        Ok((segments.iter().map(Part::of).collect(), segments.to_vec()))
+    }
+
+    /// Returns the views as the sink sees them, with the extra columns for previous rows if
+    /// enabled.
+    fn sink_views(&self, views: &Arc<[View]>) -> Arc<[View]> {
+        if self.pairs_rows {
+            return views.iter().map(pairing::extended).collect();
+        }
+        views.clone()
+    }
+
+    /// Reduces each view's changes to the last change per key.
+    fn net(&self, write: &Write) -> Result<Vec<Part>, PullError> {
+        let mut netted = Vec::new();
+        let fits = write.segments.iter().map(|s| s.bytes).sum::<usize>() <= self.memory;
+        for (view, index) in write.views.iter().zip(0..) {
+            let segments: Vec<_> = write.segments.iter().filter(|s| s.view == index).collect();
+            if segments.iter().any(|segment| segment.id == STREAMED) {
+                // A streamed snapshot has each key only once, so it needs no netting.
+                netted.extend(segments.into_iter().map(Part::of));
+                continue;
+            }
+            let load = |segment: &Segment| load(&Part::of(segment), &self.spill);
+            if !fits {
+                let is_last =
+                    blocking(|| netting::last_changes(&segments, &view.key, self.memory, load))?;
+                let parts = segments.into_iter().zip(is_last);
+                let parts = parts.map(|(segment, is_last)| Part::of(segment).filtered(&is_last));
+                netted.extend(parts.filter(|part| part.rows() > 0));
+                continue;
+            }
+            let chunks = segments
+                .into_iter()
+                .map(load)
+                .collect::<Result<Vec<_>, _>>()?;
+            let chunks = netting::net(&chunks, &view.key);
+            netted.extend(chunks.into_iter().map(|c| Part::Memory(Arc::new(c))));
+        }
+        Ok(netted)
+    }
+
+    /// Keeps in memory the rows of `dead` that are still queued for spilling. They could otherwise
+    /// be discarded before [`Self::dead_letter`] logs them. Returns how many bytes of memory `dead`
+    /// then holds.
+    pub(crate) fn hold(&self, dead: &mut DeadLetter) -> usize {
+        let mut bytes = 0;
+        for segment in &mut dead.segments {
+            if segment.chunk.is_none() {
+                segment.chunk = self.spill.pending(segment.id);
+            }
+            bytes += segment.chunk.as_ref().map_or(0, |_| segment.bytes);
+        }
+        bytes + size_of::<DeadLetter>() + dead.message.len()
+    }
+
+    /// Writes the rows that the sink has not acknowledged to the dead-letter log. May block on disk
+    /// I/O.
+    pub(crate) fn dead_letter(&self, dead: &DeadLetter) -> io::Result<()> {
+        let (parts, segments) = self
+            .parts(&dead.views, &dead.segments, &[])
+            .map_err(io::Error::other)?;
+        let views = self.sink_views(&dead.views);
+        let (settled, mut positions) = (self.settled().positions_in(&segments), 0..);
+        for part in &parts {
+            let chunk = load(part, &self.spill).map_err(io::Error::other)?;
+            let view = &views[chunk.view as usize];
+            let rows = (0..chunk.rows()).zip(&mut positions);
+            let rows = rows.filter(|(_, position)| !settled.contains(position));
+            let mut rows =
+                rows.map(|(row, _)| refused(view, &chunk, row, &dead.category, &dead.message));
+            if dead.category == KEY_VIOLATION {
+                self.dead_letters
+                    .keep_violations(&rows.collect::<Vec<_>>())?;
+            } else {
+                rows.try_for_each(|row| self.dead_letters.keep(&row).map(drop))?;
+            }
+        }
+        Ok(())
+    }
+}
