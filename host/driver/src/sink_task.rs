@@ -254,16 +254,16 @@ pub(crate) fn spawn<S: Sink>(
                         plan: plan.as_ref(),
                         report: &|prepared| report(Event::Ledger(prepared)),
                     };
-                    let written = async {
+                    // Pinned in place, because the span would otherwise copy the whole future.
+                    let written = std::pin::pin!(async {
                         if !batch.info.snapshot_of.is_empty()
                             && let Some(last) = writer.last_comparison().or(progress.verification())
                         {
                             check_snapshot(&writer.policy(), &last, &batch, plan.as_ref())?;
                         }
                         writer.write(origin, &batch, &prepare).await
-                    };
-                    let written = written.instrument(commit_span(&sink_id, &batch));
-                    let written = written.await;
+                    });
+                    let written = written.instrument(commit_span(&sink_id, &batch)).await;
                     if end_attempt(&prepare, &written) {
                         report(Event::Ledger(Report::Advanced));
                     }

@@ -207,7 +207,7 @@ impl PluginSink {
         self.renew(expected.as_deref()).await?;
         let has_effects = rows.info().rows > 0 || !rows.info().snapshot_of.is_empty();
         if has_effects && std::mem::take(&mut self.is_diagnosis_due) {
-            self.add_diagnosis_to_findings().await?;
+            Box::pin(self.add_diagnosis_to_findings()).await?;
         }
         self.findings().log_warnings();
         let (mut instance, clocks) = self.begin_call()?;
@@ -382,7 +382,8 @@ impl PluginSink {
         tracing::info!(sink = %self.options.sink_id, "the sink gets a new instance: {reason}");
         self.close().await;
         let views = std::mem::take(&mut self.views);
-        match self.open(&views).await {
+        // The box keeps this large future out of that of every write, which is copied several times.
+        match Box::pin(self.open(&views)).await {
             Ok(found) if found.as_deref() == expected => Ok(()),
             Ok(found) => Err(SinkError::Conflict(found)),
             // The new instance is not open and cannot write, so drop it and report a trap.

@@ -67,7 +67,7 @@ impl Shared {
         if !refuses_credentials(&response, ready.signing.is_some()) {
             return Ok(response);
         }
-        match timeout_at(ends, self.replace_refused(ready)).await {
+        match timeout_at(ends, Box::pin(self.replace_refused(ready))).await {
             Ok(Ok(true)) => {
                 drop(response);
                 let queued_at = Instant::now();
@@ -106,7 +106,8 @@ impl Shared {
                 None => Err(error),
             }
         };
-        let signing = timeout_at(ends, obtain).await.map_err(|_| {
+        // Boxes keep the rare paths out of the future that is copied and allocated for every request.
+        let signing = timeout_at(ends, Box::pin(obtain)).await.map_err(|_| {
             rule.no_credentials(&format!(
                 "none arrived within {:?}; check that this machine can reach the identity's endpoint",
                 ready.timeout

@@ -105,7 +105,7 @@ impl Route {
         let Found {
             addresses,
             fresh_for,
-        } = self.resolve().await?;
+        } = Box::pin(self.resolve()).await?;
         let fresh_until = Instant::now() + fresh_for;
         if let Some(way) = &mut *way
             && way.addresses.iter().all(|used| addresses.contains(used))
