@@ -31,6 +31,13 @@ impl<T: Target> Scenario<T> {
     pub async fn check(&mut self) -> Result<()> {
         self.check_user_data().await?;
         let mut difference = self.compare().await?;
+        // An older checkpoint repeats the history of a duplicated key, which ends in a delete.
+        let is_violation = |letter: &Value| letter["category"] == "key-violation";
+        if !difference.is_right() && self.sink.dead_letter_lines()?.iter().any(is_violation) {
+            self.replay(false).await?;
+            self.settle().await?;
+            difference = self.compare().await?;
+        }
         if self.may_differ && !difference.is_right() {
             let report = report(&self.check_verify(&difference).await?)?;
             self.may_stop = true;

@@ -104,6 +104,8 @@ impl<T: Target> Scenario<T> {
         );
         match command {
             REPLAY => self.replay(false).await,
+            // Rows without a key have no repair. The checks after this step follow the advice of `verify`.
+            REPAIR if !self.target.traits().is_keyed => Ok(()),
             REPAIR | "status" => self.expect_success(command, WHEN).await.map(drop),
             // The checks after each step start a worker and run `verify`.
             _ => Ok(()),
@@ -177,7 +179,9 @@ impl<T: Target> Scenario<T> {
         // Without a server, the operator runs it, and the sink may reject a row before any request.
         let is_local = self.worker.is_none();
         // A message that is too large needs no request, and so no grant, on a server either.
-        let is_too_large = |letter: &Value| letter["category"] == "message-too-large";
+        let is_too_large = |letter: &Value| {
+            (letter["category"].as_str()).is_some_and(|category| category.ends_with("too-large"))
+        };
         let may_reject = is_local
             || (edited.has(Edit::Grant) && self.sink.dead_letter_lines()?.iter().all(is_too_large));
         let is_expected = |it: &Report| {
