@@ -5,7 +5,7 @@
 //! restart from forgetting that.
 
 use mz_sink_guest::postgres::{Postgres, Statement};
-use mz_sink_guest::{Error, Info, Level, Log, Result};
+use mz_sink_guest::{Error, Info, Level, Log, Result, StoredView};
 
 use crate::catalog::{Column, Fingerprint, Relation};
 use crate::finding::Finding;
@@ -145,12 +145,27 @@ impl<H: Postgres + Log> TableSink<H> {
         if let Some(column) = self.relations[view].lost_soft_delete_column() {
             return self.marks_lost(table, column);
         }
-        changed(&format!(
+        let message = format!(
             "{} was truncated, or it or one of its columns or partitions was dropped and created again, so \
              earlier data may be missing. To fill it, use `mz-wasm-sink resnapshot`. If it has all its data, run {}",
             table.sql,
             self.checkpoint.accept(&table.name)
-        ))
+        );
+        Error::permanent("table-changed", message)
+    }
+
+    /// Warns about the tables that will stop the sink at its next commit, which for a scheduled view can be
+    /// days away. The sink cannot stop sooner, because lost history may still bring a snapshot.
+    pub(crate) fn warn_of_recreated(&self, stored: Option<&str>) {
+        for at in &self.recreated {
+            let view = &self.views[*at];
+            if StoredView::find(stored, &view.name).is_some_and(|former| former.is_current(view)) {
+                let message = "a table has lost data, and needs a new snapshot; to take one, run \
+                               `mz-wasm-sink resnapshot`";
+                self.host
+                    .log(Level::Warn, message, &[("table", &self.tables[*at].sql)]);
+            }
+        }
     }
 
     fn mark_recreated(&self, expected: Option<&str>) -> Result {

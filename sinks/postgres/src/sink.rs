@@ -114,6 +114,7 @@ impl<H: Postgres + Log> Sink for TableSink<H> {
             let _ = sink.inspect();
         } else {
             let _ = sink.report_warnings();
+            sink.warn_of_recreated(stored.as_deref());
         }
         if stored.is_none() {
             return Ok((sink, None));

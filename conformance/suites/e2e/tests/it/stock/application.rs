@@ -116,6 +116,8 @@ async fn verify_names_a_trigger_that_changes_or_skips_rows_and_a_truncated_table
     let output = host.end(PATIENCE).await.unwrap().output;
     assert!(output.contains("was truncated"), "{output}");
     assert!(s.command("check", 1).await.contains("was truncated"));
-    s.command("resnapshot --yes", 0).await;
+    // Opening the sink warns, so a run that has nothing to commit does too.
+    let output = s.command("resnapshot --yes", 0).await;
+    assert!(output.contains("a table has lost data"), "{output}");
     s.run("t", "(1,c) (2,b)").await;
 }
