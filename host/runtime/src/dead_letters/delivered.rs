@@ -62,6 +62,18 @@ pub(crate) fn record_complete_view(config: &Config, view: &str, frontier: Fronti
     write(config, &deliveries);
 }
 
+/// Forgets what comparisons have found beyond `committed`, and returns whether there was any. After the
+/// import of an older checkpoint, those changes are written again and can be rejected this time.
+fn rewind(deliveries: &mut Deliveries, committed: Frontier) -> bool {
+    let mut is_rewound = false;
+    for (key, frontier) in deliveries {
+        if key.starts_with(VIEW_PREFIX) && *frontier > committed {
+            (*frontier, is_rewound) = (committed, true);
+        }
+    }
+    is_rewound
+}
+
 /// Returns for each of a sink's dead letters whether its row was delivered since. Does blocking I/O.
 #[doc(hidden)]
 pub fn delivered_since(config: &Config, entries: &[Entry]) -> Vec<bool> {
@@ -111,6 +123,8 @@ struct Rows {
     /// The chunk that the sink has pulled last. It is scanned only after the sink has had the
     /// chance to reject its rows, because it may also hold their later changes.
     unscanned: Option<(u64, Arc<Chunk>)>,
+    /// The earliest time of the current batch.
+    lower: Timestamp,
     /// The views that the current batch replaces, each with the frontier that was committed before.
     snapshots: BTreeMap<String, Frontier>,
     views: Vec<View>,
@@ -120,6 +134,15 @@ impl Rows {
     fn reject(&mut self, row: RowKey, correlation_key: String, time: Timestamp) {
         let (_, last) = self.rejected.entry(row).or_insert((correlation_key, time));
         *last = time.max(*last);
+    }
+
+    fn pulled(&mut self, first: u64, chunk: &Arc<Chunk>) {
+        self.scan(Some((first, chunk.clone())));
+        // A row at the batch's earliest time follows no other row of the batch, so it need not wait.
+        // While the chunk is shared, the sandbox must copy it for the sink.
+        if chunk.timestamps.iter().all(|time| *time <= self.lower) {
+            self.scan(None);
+        }
     }
 
     fn scan(&mut self, next: Option<(u64, Arc<Chunk>)>) {
@@ -142,6 +165,7 @@ impl Rows {
     }
 
     fn begin(&mut self, info: &BatchInfo) {
+        self.lower = info.lower;
         let views = (info.snapshot_of.iter()).filter_map(|view| self.views.get(*view as usize));
         (self.snapshots)
             .extend(views.filter_map(|view| Some((view.name.clone(), info.committed?))));
@@ -204,12 +228,16 @@ impl DeliveryTracker {
         );
     }
 
-    /// Reads the stored dead letters. Does blocking I/O.
-    fn load(&self, epoch: u64) {
+    /// Reads the stored dead letters for a worker that resumes from `committed`. Does blocking I/O.
+    fn load(&self, epoch: u64, committed: Option<Frontier>) {
         let config = self.state.config();
         // The next claim reads an unreadable store again.
         let entries = super::list(&config).ok().flatten().unwrap_or_default();
-        let (deliveries, mut rows) = (read(&config), self.rows());
+        let mut deliveries = read(&config);
+        if committed.is_some_and(|committed| rewind(&mut deliveries, committed)) {
+            write(&config, &deliveries);
+        }
+        let mut rows = self.rows();
         (rows.epoch, rows.rejected, rows.deliveries) = (Some(epoch), [].into(), [].into());
         // The dead letter of a duplicated key is removed once the key is unique again.
         for entry in entries
@@ -245,9 +273,10 @@ impl<S: Sink> Tracked<S> {
         let Some(tracker) = self.1.clone().filter(|_| has_effects) else {
             return rows;
         };
-        let (epoch, loader) = (rows.info().epoch, tracker.clone());
+        let (epoch, committed) = (rows.info().epoch, rows.info().committed);
         if tracker.rows().epoch != Some(epoch) {
-            let _ = tokio::task::spawn_blocking(move || loader.load(epoch)).await;
+            let loader = tracker.clone();
+            let _ = tokio::task::spawn_blocking(move || loader.load(epoch, committed)).await;
         }
         tracker.rows().begin(rows.info());
         Box::new(TrackedRows(rows, tracker))
@@ -342,8 +371,8 @@ struct TrackedRows(Box<dyn BatchRows>, Arc<DeliveryTracker>);
 impl BatchRows for TrackedRows {
     fn next(&mut self, max_bytes: usize) -> Result<Option<(u64, Arc<Chunk>)>, PullError> {
         let next = self.0.next(max_bytes)?;
-        if next.is_some() {
-            self.1.rows().scan(next.clone());
+        if let Some((first, chunk)) = &next {
+            self.1.rows().pulled(*first, chunk);
         }
         Ok(next)
     }

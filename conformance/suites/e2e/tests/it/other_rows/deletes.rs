@@ -91,6 +91,35 @@ async fn a_dead_letter_is_superseded_once_a_comparison_finds_its_row() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the test components"]
+async fn an_earlier_comparison_supersedes_no_dead_letter_after_the_import_of_an_older_checkpoint() {
+    let fixture = with_rejected_row().await;
+    let old = fixture.world.file("old");
+    std::fs::write(&old, fixture.run("checkpoint export").await.stdout).unwrap();
+    let update = format!("UPDATE t SET v = '{}' WHERE k = 'c'", "y".repeat(200));
+    fixture.sql(&update).await;
+    fixture.run(KEEP).await.assert(0, &["dead letters"]);
+    let row = json!({ "k": "c", "v": "y".repeat(200) });
+    fixture.indexes.insert("main", "t", "k", row);
+    fixture.run("verify --other-rows keep").await.assert(0, &[]);
+    let superseded = async || {
+        let listed = fixture.run("dlq list --json").await.stdout;
+        listed.matches(r#""is_superseded":true"#).count()
+    };
+    assert_eq!(superseded().await, 2);
+
+    let import = format!(
+        "checkpoint import --from {} --yes --other-rows keep",
+        old.display()
+    );
+    fixture.run(&import).await.assert(0, &[]);
+    let stale = json!({ "k": "c", "v": "stale" });
+    fixture.indexes.insert("main", "t", "k", stale);
+    fixture.run(KEEP).await.assert(0, &["dead letters"]);
+    assert_eq!(superseded().await, 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
 async fn a_missing_or_outdated_ledger_proves_nothing() {
     for has_backup in [false, true] {
         let fixture = Fixture::new(Quirks::default()).await;
