@@ -118,6 +118,19 @@ const UNOPTIMISED: [&str; 7] = [
     VECTORS,
 ];
 
+/// No benchmark runs these sinks. Less optimisation of the final link shortens their build, and they still
+/// share the compiled dependencies of the others.
+const FIXTURES: [&str; 8] = [
+    "broken-events-sink",
+    "broken-sink",
+    "declared-sink",
+    "events-sink",
+    "statements-sink",
+    "thief-sink",
+    "transactional-sink",
+    "wasi-sink",
+];
+
 /// Names of the components.
 pub(super) fn names() -> impl Iterator<Item = &'static str> {
     GUESTS.iter().map(|guest| guest.component)
@@ -176,6 +189,9 @@ pub fn build(toolchain: &Toolchain, packages: &[&str]) -> Result<Vec<PathBuf>> {
         command
             .args(["--target", TARGET, "--target-dir"])
             .arg(&target);
+        if FIXTURES.contains(package) {
+            command.args(["--", "-Copt-level=1"]);
+        }
         process::run(&mut command)?;
         let name = package.replace('-', "_");
         let module = built.join("guest").join(name).with_extension("wasm");
