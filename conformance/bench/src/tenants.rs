@@ -6,6 +6,7 @@ use anyhow::{Context, ensure};
 use e2e::{Directory, Host, Kv, World};
 
 use crate::process;
+use crate::spread::Spread;
 
 /// What to measure.
 #[derive(clap::Args)]
@@ -129,7 +130,7 @@ async fn watched(
 async fn replace(directory: &Directory, host: &mut Host) -> anyhow::Result<()> {
     let (name, _, kv) = &directory.sinks[0];
     let component = directory.path(&format!("sinks/{name}.wasm"));
-    let mut longest = Duration::ZERO;
+    let mut seconds = Vec::new();
     for _ in 0..REPLACED {
         let epoch = kv.stored()?.context("nothing is committed")?.epoch;
         std::fs::copy(directory.kv.component(), &component)?;
@@ -142,8 +143,9 @@ async fn replace(directory: &Directory, host: &mut Host) -> anyhow::Result<()> {
             );
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
-        longest = longest.max(replaced.elapsed());
+        seconds.push(replaced.elapsed().as_secs_f64());
     }
-    println!("replacing a component: {longest:.1?} at most, of {REPLACED} times");
+    let seconds = Spread::of(&seconds, |seconds| *seconds);
+    println!("replacing a component: {seconds:.1} s");
     Ok(())
 }

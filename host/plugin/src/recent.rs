@@ -42,8 +42,9 @@ impl RecentFiles {
     /// Returns the identity of `bytes`, and hashes them only if they are new.
     pub(crate) fn identify(&self, bytes: &[u8]) -> Arc<Identity> {
         let mut files = lock(&self.0);
-        if let Some((_, identity)) = files.iter().find(|(known, _)| **known == *bytes) {
-            return identity.clone();
+        if let Some(at) = files.iter().position(|(known, _)| **known == *bytes) {
+            files.make_contiguous()[..=at].rotate_right(1);
+            return files[0].1.clone();
         }
         // Hashing a large file must not delay the other sinks.
         drop(files);
@@ -77,8 +78,10 @@ mod tests {
         assert!(is_known(b"component", &first));
         recent.identify(&vec![0; MAX_BYTES]);
         assert!(!is_known(b"component", &first));
+        let in_use = recent.identify(b"in use");
         for byte in 0..20 {
             recent.identify(&[byte]);
+            assert!(is_known(b"in use", &in_use));
         }
         assert_eq!(lock(&recent.0).len(), MAX_FILES);
     }

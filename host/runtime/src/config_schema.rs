@@ -10,6 +10,10 @@ use serde_json::Value;
 
 const MAX_KEPT: usize = 8;
 
+/// The longest schema that is kept. Parsed JSON can be a hundred times as large as its text, and no tenant
+/// is charged for it.
+const MAX_KEPT_BYTES: usize = 32 << 10;
+
 /// Returns the schema, or `null` if it is not JSON.
 pub(crate) fn of(inspection: &Inspection) -> Arc<Value> {
     static KEPT: Mutex<VecDeque<(String, Arc<Value>)>> = Mutex::new(VecDeque::new());
@@ -19,8 +23,10 @@ pub(crate) fn of(inspection: &Inspection) -> Arc<Value> {
         return schema.clone();
     }
     let schema = Arc::new(serde_json::from_str::<Value>(text).unwrap_or_default());
-    let mut kept = kept();
-    kept.truncate(MAX_KEPT - 1);
-    kept.push_front((text.clone(), schema.clone()));
+    if text.len() <= MAX_KEPT_BYTES {
+        let mut kept = kept();
+        kept.truncate(MAX_KEPT - 1);
+        kept.push_front((text.clone(), schema.clone()));
+    }
     schema
 }

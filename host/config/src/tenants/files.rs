@@ -182,12 +182,12 @@ impl Folder {
     /// such links.
     fn resolve(&self, path: &Path) -> Result<PathBuf, ConfigError> {
         let entry = name_in(&self.path, path).map(|name| self.resolved.join(name));
-        let is_no_link = |entry: &PathBuf| {
-            entry
-                .symlink_metadata()
+        let is_no_link = |path: &Path| {
+            path.symlink_metadata()
                 .is_ok_and(|about| !about.is_symlink())
         };
-        if let Some(entry) = entry.filter(is_no_link) {
+        // This folder may have been replaced by a link since it was resolved.
+        if let Some(entry) = entry.filter(|entry| is_no_link(&self.resolved) && is_no_link(entry)) {
             return Ok(entry);
         }
         match fs::canonicalize(path) {
@@ -341,5 +341,21 @@ mod tests {
         fs::create_dir(path("sinks/other")).unwrap();
         fs::write(&other, "").unwrap();
         assert_eq!(errors(), without);
+    }
+
+    #[test]
+    fn a_folder_that_has_become_a_link_is_not_followed_out_of_the_directory() {
+        let (directory, outside) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let path = directory.path().join("tenant");
+        fs::create_dir(&path).unwrap();
+        let folder = Folder::open(directory.path())
+            .unwrap()
+            .folder("tenant")
+            .unwrap();
+        fs::remove_dir(&path).unwrap();
+        fs::write(outside.path().join("s.toml"), "").unwrap();
+        symlink(outside.path(), path).unwrap();
+        let error = folder.toml("s").unwrap_err().to_string();
+        assert!(error.contains("outside"), "{error}");
     }
 }
