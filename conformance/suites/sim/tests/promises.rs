@@ -32,6 +32,15 @@ fn an_event_sink_deletes_the_older_state_of_a_rejected_row_despite_a_lost_reques
 }
 
 #[test]
+fn a_continued_resync_keeps_the_dead_letter_of_an_unchanged_row() {
+    let cut = Cut {
+        strike: Some("pause@42".into()),
+        ..Cut::default()
+    };
+    assert_eq!(run_seed(6, &cut, None).unwrap().1.broken, None);
+}
+
+#[test]
 fn seeds_differ() {
     let hash = |seed| run_seed(seed, &Cut::default(), None).unwrap().1.hash;
     assert_ne!(hash(1), hash(3));

@@ -248,7 +248,10 @@ impl Target {
         if let Some((time, value)) = must
             && is_refused(value.as_ref())
         {
-            self.check_letter(view, *time, key)?;
+            let is_continued = self.has_ledger && *time == expected.snapshot;
+            if !(is_continued && resync::was_rejected_in_load(self, world, view, key, value)) {
+                self.check_letter(view, *time, key)?;
+            }
             return if shown.is_none() {
                 Ok(())
             } else {

@@ -1,10 +1,12 @@
 //! Checks of targets whose sink has a ledger. They compare states, because a resync sends no history.
 
+use super::change::Letter;
 use super::documents::Doc;
 use super::effects::Effects;
 use super::expected::{Expected, rows_at};
+use super::store::Target;
 use crate::profile::Duplicates;
-use crate::world::{Bag, Key, Upsert, World, add};
+use crate::world::{Bag, Key, Text, Upsert, World, add};
 
 /// Whether a document ahead of the frontier shows some object at its time. It may come from a resync
 /// that has not committed, which also deletes keys that did not change then.
@@ -15,6 +17,24 @@ pub(super) fn is_some_state(world: &World, duplicates: Duplicates, key: &Key, do
     let row = Upsert::Put(value.clone());
     let mut shards = world.shards.iter();
     shards.any(|shard| rows_at(shard, doc.time, duplicates).get(key) == Some(&row))
+}
+
+/// Whether an earlier snapshot has a dead letter for this very row. If that load was interrupted, its
+/// continuation does not send the row again.
+pub(super) fn was_rejected_in_load(
+    target: &Target,
+    world: &World,
+    view: usize,
+    key: &Key,
+    value: &Option<Text>,
+) -> bool {
+    let row = Upsert::Put(value.clone());
+    world.snapshots.iter().any(|&(shard, time)| {
+        let key = key.clone();
+        let is_same =
+            rows_at(&world.shards[shard], time, target.duplicates).get(&key) == Some(&row);
+        is_same && target.letters.contains(&Letter { view, time, key })
+    })
 }
 
 /// A receiver that ignores repeated idempotency keys and adds up the rest must have the view's rows.
