@@ -25,5 +25,7 @@ pub fn run(data: &[u8]) {
         },
     };
     assert!(!error.code().is_empty());
-    assert!(error.to_string().contains(message));
+    // A text that resembles advice is quoted, which replaces its own quotation marks.
+    let unquoted = |text: &str| text.replace(['`', '\'', '"', '“', '”'], "");
+    assert!(unquoted(&error.to_string()).contains(&unquoted(message)));
 }
