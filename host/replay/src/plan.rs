@@ -1,13 +1,16 @@
 //! Divides the dead letters of a replay into events, which are sent as they were, and keys or rows
 //! that are written as their view has them now.
 
-use mz_sink_protocol::catalog::CatalogError;
+use mz_sink_protocol::catalog::{CatalogError, Object};
 use mz_sink_protocol::dead_letter::{Entry, KEY_VIOLATION};
 use mz_sink_protocol::session::{SessionConfig, SessionError};
 use mz_sink_protocol::types::{Envelope, View};
 
 use super::read::{Committed, ReplayOptions, ViewRead};
 use super::{ReplayError, Replayed, events};
+
+/// How far the catalog's write frontier may trail a view's changes, in milliseconds.
+const CATALOG_LAG_MS: u64 = 60_000;
 
 /// Returns the events among `entries`, and a read for each view that has other entries.
 ///
@@ -24,6 +27,9 @@ pub fn plan<E: From<ReplayError> + From<SessionError>>(
     let (mut replayed, mut reads) = (Vec::new(), Vec::new());
     for (index, mut entries) in by_view(committed.views, config, entries)? {
         let view = &committed.views[index];
+        if config.envelope == Envelope::Upsert && !sends_events {
+            backdate_replaced(&mut entries, &committed.objects[index].object);
+        }
         if let Some(time) = entries.iter().map(|entry| entry.change.time).max()
             && time >= frontier
         {
@@ -48,6 +54,20 @@ pub fn plan<E: From<ReplayError> + From<SessionError>>(
         reads.push(ViewRead::new(committed, index, config, entries, options)?);
     }
     Ok((replayed, reads))
+}
+
+/// Backdates the dead letters that cannot be from `object`, because it has not reached their time. The
+/// snapshot of a scheduled view is dated just before its next refresh, and a view that replaces it moves the
+/// committed frontier back. Its dead letters would then look like those of a pending write.
+fn backdate_replaced(entries: &mut [Entry], object: &Object) {
+    let Some(frontiers) = &object.frontiers else {
+        return;
+    };
+    for entry in entries {
+        if entry.change.time.saturating_sub(CATALOG_LAG_MS) > frontiers.write {
+            entry.change.time = 0;
+        }
+    }
 }
 
 /// Returns the configuration for reading the current rows of `entries`. If the sink gets previous

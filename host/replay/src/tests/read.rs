@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use mz_sink_protocol::catalog::{Object, ResolvedObject};
+use mz_sink_protocol::catalog::{Frontiers, Object, ResolvedObject};
 use mz_sink_protocol::session::SessionConfig;
 use mz_sink_protocol::types::{CLOSED, Guarantee};
 
@@ -10,19 +10,23 @@ use super::rows::{Row, difference, violation};
 use super::*;
 use crate::read::{Committed, ReplayOptions, Step, ViewRead};
 
-/// Prepares the repair of key 1, which was rejected at the timestamp 10.
-fn repair(envelope: Envelope, guarantee: Guarantee, frontier: Frontier) -> ViewRead {
+/// Calls `with` for a view that is committed up to `frontier`.
+fn committed<T>(
+    frontier: Frontier,
+    frontiers: Option<Frontiers>,
+    with: impl FnOnce(Committed<'_>) -> T,
+) -> T {
     let object = Object {
         id: "u1".into(),
         full_name: ["d", "s", "t"].map(String::from),
         shard: None,
         retention: Duration::ZERO,
         index: None,
-        frontiers: None,
+        frontiers,
         has_own_timeline: false,
         columns: Vec::new(),
     };
-    let committed = Committed {
+    with(Committed {
         checkpoint: &Checkpoint {
             format: FORMAT,
             sink_id: "s".into(),
@@ -35,7 +39,11 @@ fn repair(envelope: Envelope, guarantee: Guarantee, frontier: Frontier) -> ViewR
         },
         objects: &[ResolvedObject::new(object, "TABLE".into())],
         views: &[view(TYPES)],
-    };
+    })
+}
+
+/// Prepares the repair of key 1, which was rejected at the timestamp 10.
+fn repair(envelope: Envelope, guarantee: Guarantee, frontier: Frontier) -> ViewRead {
     let mut config = SessionConfig::new("s".into(), String::new(), Vec::new(), envelope);
     config.guarantee = guarantee;
     let rejected = match envelope {
@@ -48,7 +56,9 @@ fn repair(envelope: Envelope, guarantee: Guarantee, frontier: Frontier) -> ViewR
         ..ReplayOptions::default()
     };
     let entries = dead_letters(envelope, &[rejected]);
-    ViewRead::new(committed, 0, config, entries, options).unwrap()
+    committed(frontier, None, |committed| {
+        ViewRead::new(committed, 0, config, entries, options).unwrap()
+    })
 }
 
 fn stream(read: &mut ViewRead, rows: &[Row]) -> String {
@@ -71,6 +81,24 @@ fn shown(step: Step) -> String {
 }
 
 const WHOLE: &str = "SubscribeInPieces(SnapshotAt(98), Some(100))";
+
+#[test]
+fn a_dead_letter_beyond_the_views_own_time_is_from_a_replaced_view_and_is_replayed() {
+    const TOMORROW: u64 = 86_400_000;
+    let mut config = SessionConfig::new("s".into(), String::new(), Vec::new(), Envelope::Upsert);
+    config.guarantee = Guarantee::Convergent;
+    for (write, is_replayed) in [(100, true), (TOMORROW - 1000, false), (CLOSED, false)] {
+        let entries = dead_letters(Envelope::Upsert, &[change(TOMORROW, 1, "old")]);
+        let planned = committed(100, Some(Frontiers { read: 0, write }), |committed| {
+            let options = ReplayOptions::default();
+            crate::plan::plan::<Box<dyn std::error::Error>>(committed, &config, entries, options)
+        });
+        match planned {
+            Ok((_, mut reads)) => assert!(is_replayed && reads[0].start().is_ok()),
+            Err(error) => assert!(!is_replayed && error.to_string().contains("only committed")),
+        }
+    }
+}
 
 #[test]
 fn a_key_that_the_filter_misses_is_deleted_only_if_the_whole_view_lacks_it() {
