@@ -26,6 +26,7 @@ pub fn run(data: &[u8]) {
     };
     assert!(!error.code().is_empty());
     // A text that resembles advice is quoted, which replaces its own quotation marks.
-    let unquoted = |text: &str| text.replace(['`', '\'', '"', '“', '”'], "");
-    assert!(unquoted(&error.to_string()).contains(&unquoted(message)));
+    let quoted = message.replace(['“', '”'], "\"").replace('`', "'");
+    let shown = error.to_string();
+    assert!(shown.contains(message) || shown.contains(&format!("“{quoted}”")));
 }
