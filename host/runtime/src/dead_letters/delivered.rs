@@ -6,7 +6,7 @@
 //! not reject again, and so does a comparison that finds a whole view in the target. A match that is
 //! missed or lost only leaves an alert firing.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -30,6 +30,10 @@ use crate::state::{State, failure_file};
 type Deliveries = BTreeMap<String, Timestamp>;
 
 const VIEW_PREFIX: &str = "view:";
+
+/// Begins the key of the earliest time at which an uncommitted snapshot of a view was taken, if that is
+/// before the committed frontier, as for a scheduled view. The next attempt may skip the rows that it rejected.
+const SNAPSHOT_PREFIX: &str = "snapshot:";
 
 /// The name of a view, and the [`key_text`] of a row.
 type RowKey = (String, String);
@@ -62,16 +66,14 @@ pub(crate) fn record_complete_view(config: &Config, view: &str, frontier: Fronti
     write(config, &deliveries);
 }
 
-/// Forgets what comparisons have found beyond `committed`, and returns whether there was any. After the
-/// import of an older checkpoint, those changes are written again and can be rejected this time.
-fn rewind(deliveries: &mut Deliveries, committed: Frontier) -> bool {
-    let mut is_rewound = false;
+/// Forgets what comparisons have found beyond `committed`. After the import of an older checkpoint,
+/// those changes are written again and can be rejected this time.
+fn rewind(deliveries: &mut Deliveries, committed: Frontier) {
     for (key, frontier) in deliveries {
-        if key.starts_with(VIEW_PREFIX) && *frontier > committed {
-            (*frontier, is_rewound) = (committed, true);
+        if key.starts_with(VIEW_PREFIX) {
+            *frontier = committed.min(*frontier);
         }
     }
-    is_rewound
 }
 
 /// Returns for each of a sink's dead letters whether its row was delivered since. Does blocking I/O.
@@ -115,7 +117,10 @@ struct Rows {
     epoch: Option<u64>,
     /// The correlation key of each undelivered row, and the time of its last rejected change.
     rejected: HashMap<RowKey, (String, Timestamp)>,
+    /// All entries of the file but those of comparisons, which other processes write too.
     deliveries: Deliveries,
+    /// Whether `deliveries` differs from the file.
+    is_changed: bool,
     /// The time and the position of the last change to each of those rows in the current write.
     written: HashMap<RowKey, (Timestamp, u64)>,
     /// The positions that the sink has acknowledged, which it is not given again after a failure.
@@ -132,8 +137,17 @@ struct Rows {
 
 impl Rows {
     fn reject(&mut self, row: RowKey, correlation_key: String, time: Timestamp) {
+        // A delivery can have a later time than this rejection after a scheduled view was replaced, or
+        // an older checkpoint was imported.
+        if (self.deliveries.get(&correlation_key)).is_some_and(|at| *at > time) {
+            self.record(correlation_key.clone(), time);
+        }
         let (_, last) = self.rejected.entry(row).or_insert((correlation_key, time));
         *last = time.max(*last);
+    }
+
+    fn record(&mut self, key: String, time: Timestamp) {
+        self.is_changed |= self.deliveries.insert(key, time) != Some(time);
     }
 
     fn pulled(&mut self, first: u64, chunk: &Arc<Chunk>) {
@@ -166,35 +180,46 @@ impl Rows {
 
     fn begin(&mut self, info: &BatchInfo) {
         self.lower = info.lower;
-        let views = (info.snapshot_of.iter()).filter_map(|view| self.views.get(*view as usize));
-        (self.snapshots)
-            .extend(views.filter_map(|view| Some((view.name.clone(), info.committed?))));
+        for view in &info.snapshot_of {
+            let (Some(view), Some(committed)) = (self.views.get(*view as usize), info.committed)
+            else {
+                continue;
+            };
+            self.snapshots.insert(view.name.clone(), committed);
+            let key = format!("{SNAPSHOT_PREFIX}{}", view.name);
+            if info.lower < *self.deliveries.get(&key).unwrap_or(&committed) {
+                self.record(key, info.lower);
+            }
+        }
     }
 
     /// Settles the rows of the batch's snapshots that no uncommitted write has rejected: each of them
     /// is either delivered or has left its view.
     fn commit_snapshots(&mut self) {
         for (view, committed) in std::mem::take(&mut self.snapshots) {
-            let is_settled = |row: &RowKey, (_, time): &mut (String, Timestamp)| {
-                row.0 == view && *time < committed
-            };
-            let settled = self.rejected.extract_if(is_settled);
-            (self.deliveries).extend(settled.map(|(_, (key, _))| (key, committed)));
+            let taken = self.deliveries.remove(&format!("{SNAPSHOT_PREFIX}{view}"));
+            self.is_changed |= taken.is_some();
+            let before = taken.map_or(committed, |taken| taken.min(committed));
+            let is_settled =
+                |row: &RowKey, (_, time): &mut (String, Timestamp)| row.0 == view && *time < before;
+            for (_, (key, _)) in self.rejected.extract_if(is_settled).collect::<Vec<_>>() {
+                self.record(key, before);
+            }
         }
     }
 
-    /// Ends a write, which `commits` unless it is a piece. Returns whether it has delivered any
-    /// rejected row.
+    /// Ends a write, which `commits` unless it is a piece. Returns whether it has changed the
+    /// deliveries.
     fn finish(&mut self, has_succeeded: bool, commits: bool) -> bool {
         self.scan(None);
-        let (written, before) = (std::mem::take(&mut self.written), self.rejected.len());
+        let written = std::mem::take(&mut self.written);
         let acknowledged = std::mem::take(&mut self.acknowledged);
         for (row, (time, position)) in written {
             if (has_succeeded || acknowledged.iter().any(|rows| rows.contains(&position)))
                 && (self.rejected.get(&row)).is_some_and(|(_, rejected)| time > *rejected)
                 && let Some((key, _)) = self.rejected.remove(&row)
             {
-                self.deliveries.insert(key, time);
+                self.record(key, time);
             }
         }
         if !has_succeeded {
@@ -202,7 +227,7 @@ impl Rows {
         } else if commits {
             self.commit_snapshots();
         }
-        self.rejected.len() < before
+        std::mem::take(&mut self.is_changed)
     }
 }
 
@@ -234,20 +259,28 @@ impl DeliveryTracker {
         // The next claim reads an unreadable store again.
         let entries = super::list(&config).ok().flatten().unwrap_or_default();
         let mut deliveries = read(&config);
-        if committed.is_some_and(|committed| rewind(&mut deliveries, committed)) {
+        let stored = deliveries.clone();
+        if let Some(committed) = committed {
+            rewind(&mut deliveries, committed);
+        }
+        let keys: HashSet<_> = entries.iter().map(|entry| &entry.key).collect();
+        let is_of_view = |key: &str| key.starts_with(VIEW_PREFIX);
+        deliveries.retain(|key, _| {
+            keys.contains(key) || is_of_view(key) || key.starts_with(SNAPSHOT_PREFIX)
+        });
+        if deliveries != stored {
             write(&config, &deliveries);
         }
         let mut rows = self.rows();
-        (rows.epoch, rows.rejected, rows.deliveries) = (Some(epoch), [].into(), [].into());
+        (rows.epoch, rows.rejected) = (Some(epoch), [].into());
+        rows.deliveries = deliveries.clone();
+        rows.deliveries.retain(|key, _| !is_of_view(key));
         // The dead letter of a duplicated key is removed once the key is unique again.
-        for entry in entries
-            .iter()
-            .filter(|entry| entry.category != KEY_VIOLATION)
-        {
-            if is_delivered(&deliveries, entry) {
-                let own = deliveries.get_key_value(&entry.key);
-                (rows.deliveries).extend(own.map(|(key, time)| (key.clone(), *time)));
-            } else if let Some(row) = row_key(entry) {
+        for entry in &entries {
+            if entry.category != KEY_VIOLATION
+                && !is_delivered(&deliveries, entry)
+                && let Some(row) = row_key(entry)
+            {
                 rows.reject(row, entry.key.clone(), entry.change.time);
             }
         }

@@ -8,16 +8,16 @@ const CONSTANT: &str = "(k, v) AS VALUES (1, 'a'), (2, 'b')";
 const OTHER_CONSTANT: &str = "(k, v) AS VALUES (1, 'a'), (3, 'c')";
 const DAILY: &str =
     "WITH (REFRESH AT CREATION, REFRESH EVERY '1 day') AS SELECT k, v FROM data.green";
-const OTHER_DAILY: &str =
+pub(super) const OTHER_DAILY: &str =
     "WITH (REFRESH AT CREATION, REFRESH EVERY '1 day') AS SELECT k, v FROM data.blue";
-const PLAIN: &str = "AS SELECT k, v FROM data.blue";
+pub(super) const PLAIN: &str = "AS SELECT k, v FROM data.blue";
 
 /// Each one follows the one before it.
 const VERSIONS: [&str; 5] = [DAILY, OTHER_CONSTANT, OTHER_DAILY, DAILY, PLAIN];
 
 impl Site {
     /// Waits until the committed frontier is past the snapshot of the present view.
-    async fn settled(&self, host: &mut Host) {
+    pub(super) async fn settled(&self, host: &mut Host) {
         let frontier = self.control.frontier(super::ORDERS).unwrap();
         let sql = "SELECT id FROM mz_materialized_views WHERE name = 'orders'";
         let ids = self.world.sql(&[sql]).await.unwrap();

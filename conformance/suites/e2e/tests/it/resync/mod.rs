@@ -24,6 +24,7 @@ mod queries;
 mod removed_views;
 mod spellings;
 mod state;
+mod superseded;
 
 use std::ffi::OsStr;
 use std::path::PathBuf;
