@@ -182,7 +182,8 @@ fn programs() -> Result<Vec<(String, PathBuf, Command)>> {
     Ok(programs)
 }
 
-fn select_share(command: &mut Command, share: &Share) {
+/// Tells the tests which part of their matrices to run.
+pub fn select_share(command: &mut Command, share: &Share) {
     if share.is_full {
         command.env("E2E_FULL", "1");
     }

@@ -7,6 +7,7 @@ use std::process::Command;
 
 use anyhow::Result;
 
+use crate::share::Share;
 use crate::{cargo_test, debian, packages, process};
 
 /// Selects the tests of this step.
@@ -18,13 +19,14 @@ const CHROMA: &str = "chromadb==1.5.9";
 const LAUNCHER: &str = "#!/usr/bin/env python3\nimport sys, chromadb_rust_bindings\nchromadb_rust_bindings.cli(sys.argv)\n";
 
 /// Installs what is missing, and runs the tests.
-pub fn test() -> Result<()> {
+pub fn test(share: &Share) -> Result<()> {
     if !Path::new("/usr/sbin/clickhouse-server").exists() {
         debian::install(&["clickhouse-server"], "ClickHouse")?;
     }
     let chroma = install_chroma(&packages::python()?)?;
     cargo_test::build()?;
     let mut command = process::cargo(&["test", "--workspace", "--test", "end_to_end"])?;
+    cargo_test::select_share(&mut command, share);
     process::run(
         command
             .env("CHROMA", chroma)

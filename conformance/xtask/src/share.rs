@@ -4,8 +4,9 @@ use std::process::Stdio;
 
 use crate::process;
 
-/// The number of different shares: a multiple of every step that the tests' matrices use.
-pub const ROTATIONS: u32 = 12;
+/// The number of different shares. Each of the six groups of [`COMPILING`] has 18 in a row, so that its
+/// tests meet every sixth of a matrix with every third of a matrix inside that one.
+pub const ROTATIONS: u32 = 108;
 
 /// Returns the rotation of the checked-out commit, so that successive commits run all shares and one
 /// commit always runs the same. Without git, it is the first.
@@ -125,23 +126,29 @@ impl Share {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use super::*;
 
     #[test]
     fn the_start_of_the_hash_selects_the_rotation() {
         assert_eq!(rotation_of("000000b0c1\n"), 11);
-        assert_eq!(rotation_of("000000d0c1\n"), 1);
+        assert_eq!(rotation_of("000006d0c1\n"), 1);
         assert_eq!(rotation_of(""), 0);
     }
 
     #[test]
-    fn every_compiling_test_runs_in_some_rotation() {
+    fn every_compiling_test_runs_with_every_part_of_two_nested_matrices() {
         for filter in COMPILING.concat() {
-            let mut shares = (0..ROTATIONS).map(|rotation| Share {
+            let shares = (0..ROTATIONS).map(|rotation| Share {
                 rotation,
                 ..DEFAULT
             });
-            assert!(shares.any(|share| !share.left_out().contains(&filter)));
+            let parts: BTreeSet<_> = shares
+                .filter(|share| !share.left_out().contains(&filter))
+                .map(|share| (share.rotation % 6, share.rotation / 6 % 3))
+                .collect();
+            assert_eq!(parts.len(), 6 * 3, "{filter}");
         }
     }
 }

@@ -181,7 +181,7 @@ const STEPS: &[Step] = &[
     Step {
         name: "recipes",
         about: "the recipes of the manual, with a real ClickHouse and a real Chroma",
-        run: |_| passed(crate::recipes::test()),
+        run: |options| passed(crate::recipes::test(&options.share())),
         is_quick: false,
     },
     Step {

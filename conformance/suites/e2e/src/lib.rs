@@ -37,7 +37,7 @@ pub use host::{Ended, Host, SPEEDUP};
 pub use kv::{Kv, Stored};
 pub use late::late;
 pub use look::Look;
-pub use matrix::{every, is_full, rotation, share};
+pub use matrix::{every, is_full, nested_share, rotation, share};
 pub use mirror::{Contents, Delivery, deliveries, mirror};
 pub use postgres::{Postgres, Seen};
 pub use programs::{cache, component, folder, guest, program, projects};

@@ -303,7 +303,7 @@ async fn attack(sink: &Path) -> Ended {
 }
 
 async fn are_told(project: &Path, mistakes: &[Mistake]) {
-    for (file, (from, to), says) in e2e::share(mistakes) {
+    for (file, (from, to), says) in e2e::nested_share(mistakes) {
         let file = project.join(file);
         let good = std::fs::read_to_string(&file).unwrap();
         std::fs::write(&file, edited(&good, from, to)).unwrap();
