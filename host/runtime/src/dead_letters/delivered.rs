@@ -66,12 +66,12 @@ pub(crate) fn record_complete_view(config: &Config, view: &str, frontier: Fronti
     write(config, &deliveries);
 }
 
-/// Forgets what comparisons have found beyond `committed`. After the import of an older checkpoint,
-/// those changes are written again and can be rejected this time.
-fn rewind(deliveries: &mut Deliveries, committed: Frontier) {
+/// Forgets what comparisons have found from `time` on. After the import of an older checkpoint, and in the
+/// snapshot of a scheduled view, such changes are written again and can be rejected this time.
+fn rewind(deliveries: &mut Deliveries, time: Timestamp) {
     for (key, frontier) in deliveries {
         if key.starts_with(VIEW_PREFIX) {
-            *frontier = committed.min(*frontier);
+            *frontier = time.min(*frontier);
         }
     }
 }
@@ -121,6 +121,8 @@ struct Rows {
     deliveries: Deliveries,
     /// Whether `deliveries` differs from the file.
     is_changed: bool,
+    /// The time of a new snapshot, if the file's comparisons must be rewound to it.
+    rewinds_to: Option<Timestamp>,
     /// The time and the position of the last change to each of those rows in the current write.
     written: HashMap<RowKey, (Timestamp, u64)>,
     /// The positions that the sink has acknowledged, which it is not given again after a failure.
@@ -189,6 +191,7 @@ impl Rows {
             let key = format!("{SNAPSHOT_PREFIX}{}", view.name);
             if info.lower < *self.deliveries.get(&key).unwrap_or(&committed) {
                 self.record(key, info.lower);
+                self.rewinds_to = Some(info.lower);
             }
         }
     }
@@ -291,6 +294,9 @@ impl DeliveryTracker {
         let config = self.state.config();
         let mut deliveries = read(&config);
         deliveries.retain(|key, _| key.starts_with(VIEW_PREFIX));
+        if let Some(time) = self.rows().rewinds_to.take() {
+            rewind(&mut deliveries, time);
+        }
         deliveries.extend(self.rows().deliveries.clone());
         write(&config, &deliveries);
     }

@@ -85,3 +85,19 @@ async fn a_delivery_that_is_dated_in_the_future_does_not_supersede_a_later_rejec
     terminate(host).await;
     assert_eq!(site.superseded().await, [true, false]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
+async fn a_comparison_of_a_scheduled_view_does_not_supersede_a_later_rejection() {
+    let (site, database) = with_dead_letter(OTHER_DAILY).await;
+    let postgres = database.connect().await.unwrap();
+    let accept = "ALTER TABLE orders DROP CONSTRAINT bad";
+    postgres.batch_execute(accept).await.unwrap();
+    site.load_again().await;
+    site.command("verify", 0).await;
+
+    let refuse = "DELETE FROM orders WHERE k = 3; ALTER TABLE orders ADD CHECK (k <> 3)";
+    postgres.batch_execute(refuse).await.unwrap();
+    site.load_again().await;
+    assert_eq!(site.superseded().await, [true, false]);
+}
