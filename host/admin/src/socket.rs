@@ -5,6 +5,7 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 /// A place that cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -35,6 +36,10 @@ pub(crate) fn io_error(path: &Path) -> impl FnOnce(io::Error) -> SocketError {
 
 /// The folder of the service, as the systemd unit has it.
 const OF_SERVICE: &str = "/run/mz-wasm-sink";
+
+/// A socket refuses connections between `bind` and `listen`, so a younger one may belong to a process
+/// that is starting.
+const MIN_STALE_AGE: Duration = Duration::from_secs(60);
 
 /// The folder in which each process of this user has its socket.
 ///
@@ -105,11 +110,19 @@ pub fn sockets() -> Result<Vec<PathBuf>, SocketError> {
         .filter(|_| folder != Path::new(OF_SERVICE));
     let entries = own.chain(of_service.into_iter().flatten());
     let paths = entries.flatten().map(|entry| entry.path());
-    let mut running: Vec<_> = paths
-        .filter(|path| matches!(clear(path), Err(SocketError::InUse(_))))
-        .collect();
+    let mut running: Vec<_> = paths.filter(|path| probe(path)).collect();
     running.sort();
     Ok(running)
+}
+
+/// Returns whether a process listens on a socket, and removes one that is stale.
+fn probe(path: &Path) -> bool {
+    let modified = fs::symlink_metadata(path).and_then(|about| about.modified());
+    if modified.is_ok_and(|time| time.elapsed().is_ok_and(|age| age > MIN_STALE_AGE)) {
+        matches!(clear(path), Err(SocketError::InUse(_)))
+    } else {
+        UnixStream::connect(path).is_ok()
+    }
 }
 
 #[cfg(test)]
@@ -131,5 +144,26 @@ mod tests {
         fs::write(&path, "mine").unwrap();
         assert!(matches!(clear(&path), Err(SocketError::Io { .. })));
         assert!(path.exists());
+    }
+
+    #[test]
+    fn a_listing_keeps_a_socket_that_may_not_be_listening_yet() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("s.sock");
+        let listener = UnixListener::bind(&path).unwrap();
+        assert!(probe(&path));
+        drop(listener);
+        assert!(!probe(&path));
+        assert!(path.exists());
+
+        let long_ago = rustix::fs::Timespec::default();
+        let times = rustix::fs::Timestamps {
+            last_access: long_ago,
+            last_modification: long_ago,
+        };
+        rustix::fs::utimensat(rustix::fs::CWD, &path, &times, rustix::fs::AtFlags::empty())
+            .unwrap();
+        assert!(!probe(&path));
+        assert!(!path.exists());
     }
 }
