@@ -197,13 +197,10 @@ async fn idle_sinks_of_a_tenant_share_their_catalog_queries() {
     let before = load(&control);
     host.until("a periodic lookup", async |_| load(&control).0 > before.0)
         .await;
-    let (started, period) = (std::time::Instant::now(), Duration::from_secs(10));
-    tokio::time::sleep(period).await;
+    tokio::time::sleep(Duration::from_secs(10)).await;
     let after = load(&control);
-    // The limits are rates, and a busy machine may wake the test late.
-    let periods = started.elapsed().div_duration_f64(period).round() as usize;
     assert!(
-        after.0 - before.0 <= 12 * periods && after.1 - before.1 <= 4 * periods,
+        after.0 - before.0 <= 12 && after.1 - before.1 <= 4,
         "{before:?}, then {after:?}"
     );
 }
