@@ -63,6 +63,9 @@ impl ControlPlane {
             format!("--listen-peer-urls={peer}"),
             format!("--initial-advertise-peer-urls={peer}"),
             format!("--initial-cluster=default={peer}"),
+            // A sync waits for what other programs write to the disk, and a request to etcd fails after
+            // 7 s. The data need not outlive this process.
+            "--unsafe-no-fsync".into(),
         ];
         let admin_token = format!("admin-{}", Random::new().below(u64::MAX));
         let tokens = format!("{admin_token},admin,admin,system:masters\n");
