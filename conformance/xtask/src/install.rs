@@ -27,6 +27,8 @@ pub enum Source {
 /// new machine only if the directory has no release build.
 pub fn test(only: Option<Source>) -> Result<()> {
     setup::servers()?;
+    // Cargo takes the crates of an earlier commit or package for fresh, and would install old code.
+    process::run(&mut process::cargo(&["clean", "--release", "--workspace"])?)?;
     match only {
         Some(source) => test_source(source),
         None => [Source::Git, Source::Package, Source::Server]
