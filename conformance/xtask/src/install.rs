@@ -27,7 +27,7 @@ pub enum Source {
 /// new machine only if the directory has no release build.
 pub fn test(only: Option<Source>) -> Result<()> {
     setup::servers()?;
-    // Cargo takes the crates of an earlier commit or package for fresh, and would install old code.
+    // Cargo takes the crates of an earlier commit for fresh, and would install old code from git.
     process::run(&mut process::cargo(&["clean", "--release", "--workspace"])?)?;
     match only {
         Some(source) => test_source(source),
