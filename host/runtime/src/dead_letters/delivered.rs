@@ -121,7 +121,7 @@ struct Rows {
     deliveries: Deliveries,
     /// Whether `deliveries` differs from the file.
     is_changed: bool,
-    /// The time of a new snapshot, if the file's comparisons must be rewound to it.
+    /// The time of the current write, if it is a snapshot from before the committed frontier.
     rewinds_to: Option<Timestamp>,
     /// The time and the position of the last change to each of those rows in the current write.
     written: HashMap<RowKey, (Timestamp, u64)>,
@@ -139,8 +139,7 @@ struct Rows {
 
 impl Rows {
     fn reject(&mut self, row: RowKey, correlation_key: String, time: Timestamp) {
-        // A delivery can have a later time than this rejection after a scheduled view was replaced, or
-        // an older checkpoint was imported.
+        // A delivery can have a later time than this rejection after an older checkpoint was imported.
         if (self.deliveries.get(&correlation_key)).is_some_and(|at| *at > time) {
             self.record(correlation_key.clone(), time);
         }
@@ -180,20 +179,26 @@ impl Rows {
         }
     }
 
-    fn begin(&mut self, info: &BatchInfo) {
-        self.lower = info.lower;
+    /// Begins a write. Returns whether the deliveries must be stored first: a write that is dated
+    /// before them can reject their rows, and the worker can die as soon as that is committed.
+    fn begin(&mut self, info: &BatchInfo) -> bool {
+        (self.lower, self.rewinds_to) = (info.lower, None);
         for view in &info.snapshot_of {
             let (Some(view), Some(committed)) = (self.views.get(*view as usize), info.committed)
             else {
                 continue;
             };
             self.snapshots.insert(view.name.clone(), committed);
-            let key = format!("{SNAPSHOT_PREFIX}{}", view.name);
-            if info.lower < *self.deliveries.get(&key).unwrap_or(&committed) {
-                self.record(key, info.lower);
-                self.rewinds_to = Some(info.lower);
+            if info.lower < committed {
+                let key = format!("{SNAPSHOT_PREFIX}{}", view.name);
+                self.deliveries.entry(key).or_insert(info.lower);
+                for time in self.deliveries.values_mut() {
+                    *time = info.lower.min(*time);
+                }
+                (self.rewinds_to, self.is_changed) = (Some(info.lower), true);
             }
         }
+        self.rewinds_to.is_some()
     }
 
     /// Settles the rows of the batch's snapshots that no uncommitted write has rejected: each of them
@@ -294,7 +299,7 @@ impl DeliveryTracker {
         let config = self.state.config();
         let mut deliveries = read(&config);
         deliveries.retain(|key, _| key.starts_with(VIEW_PREFIX));
-        if let Some(time) = self.rows().rewinds_to.take() {
+        if let Some(time) = self.rows().rewinds_to {
             rewind(&mut deliveries, time);
         }
         deliveries.extend(self.rows().deliveries.clone());
@@ -317,7 +322,10 @@ impl<S: Sink> Tracked<S> {
             let loader = tracker.clone();
             let _ = tokio::task::spawn_blocking(move || loader.load(epoch, committed)).await;
         }
-        tracker.rows().begin(rows.info());
+        if tracker.rows().begin(rows.info()) {
+            let writer = tracker.clone();
+            let _ = tokio::task::spawn_blocking(move || writer.store()).await;
+        }
         Box::new(TrackedRows(rows, tracker))
     }
 
