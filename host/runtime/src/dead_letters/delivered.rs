@@ -43,8 +43,21 @@ pub(super) fn path(config: &Config) -> PathBuf {
 }
 
 fn read(config: &Config) -> Deliveries {
-    let bytes = std::fs::read(path(config)).unwrap_or_default();
-    serde_json::from_slice(&bytes).unwrap_or_default()
+    parse(&std::fs::read(path(config)).unwrap_or_default())
+}
+
+/// Limits the comparison of a view to the time of its uncommitted snapshot, which can still reject
+/// rows that the comparison has found.
+fn parse(bytes: &[u8]) -> Deliveries {
+    let mut deliveries: Deliveries = serde_json::from_slice(bytes).unwrap_or_default();
+    for (key, taken) in deliveries.clone() {
+        if let Some(view) = key.strip_prefix(SNAPSHOT_PREFIX)
+            && let Some(frontier) = deliveries.get_mut(&format!("{VIEW_PREFIX}{view}"))
+        {
+            *frontier = taken.min(*frontier);
+        }
+    }
+    deliveries
 }
 
 fn is_delivered(deliveries: &Deliveries, entry: &Entry) -> bool {
@@ -66,8 +79,8 @@ pub(crate) fn record_complete_view(config: &Config, view: &str, frontier: Fronti
     write(config, &deliveries);
 }
 
-/// Forgets what comparisons have found from `time` on. After the import of an older checkpoint, and in the
-/// snapshot of a scheduled view, such changes are written again and can be rejected this time.
+/// Forgets what comparisons have found from `time` on. After the import of an older checkpoint, such
+/// changes are written again and can be rejected this time.
 fn rewind(deliveries: &mut Deliveries, time: Timestamp) {
     for (key, frontier) in deliveries {
         if key.starts_with(VIEW_PREFIX) {
@@ -121,8 +134,6 @@ struct Rows {
     deliveries: Deliveries,
     /// Whether `deliveries` differs from the file.
     is_changed: bool,
-    /// The time of the current write, if it is a snapshot from before the committed frontier.
-    rewinds_to: Option<Timestamp>,
     /// The time and the position of the last change to each of those rows in the current write.
     written: HashMap<RowKey, (Timestamp, u64)>,
     /// The positions that the sink has acknowledged, which it is not given again after a failure.
@@ -182,7 +193,7 @@ impl Rows {
     /// Begins a write. Returns whether the deliveries must be stored first: a write that is dated
     /// before them can reject their rows, and the worker can die as soon as that is committed.
     fn begin(&mut self, info: &BatchInfo) -> bool {
-        (self.lower, self.rewinds_to) = (info.lower, None);
+        self.lower = info.lower;
         for view in &info.snapshot_of {
             let (Some(view), Some(committed)) = (self.views.get(*view as usize), info.committed)
             else {
@@ -195,10 +206,10 @@ impl Rows {
                 for time in self.deliveries.values_mut() {
                     *time = info.lower.min(*time);
                 }
-                (self.rewinds_to, self.is_changed) = (Some(info.lower), true);
+                self.is_changed = true;
             }
         }
-        self.rewinds_to.is_some()
+        self.is_changed
     }
 
     /// Settles the rows of the batch's snapshots that no uncommitted write has rejected: each of them
@@ -299,9 +310,6 @@ impl DeliveryTracker {
         let config = self.state.config();
         let mut deliveries = read(&config);
         deliveries.retain(|key, _| key.starts_with(VIEW_PREFIX));
-        if let Some(time) = self.rows().rewinds_to {
-            rewind(&mut deliveries, time);
-        }
         deliveries.extend(self.rows().deliveries.clone());
         write(&config, &deliveries);
     }
@@ -474,5 +482,20 @@ impl BatchRows for TrackedRows {
         server_message: Option<&str>,
     ) -> Result<u64, PullError> {
         (self.0).reject_with_server_message(row, category, message, server_message)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_uncommitted_snapshot_limits_only_a_later_comparison_of_its_view() {
+        let stored = json!({
+            "snapshot:a": 5, "view:a": 6, "snapshot:b": 5, "view:b": 4, "view:c": 9, "row": 7,
+        });
+        let mut expected = stored.clone();
+        expected["view:a"] = json!(5);
+        assert_eq!(json!(parse(stored.to_string().as_bytes())), expected);
     }
 }
