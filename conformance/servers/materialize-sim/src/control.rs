@@ -265,6 +265,11 @@ impl Control {
         self.world.inner().statements.clone()
     }
 
+    /// Returns the size of the rows that all subscriptions have sent, in bytes.
+    pub fn sent_bytes(&self) -> u64 {
+        self.world.inner().sent_bytes
+    }
+
     /// Returns the number of sessions.
     pub fn connections(&self) -> usize {
         self.world.inner().backends.len()

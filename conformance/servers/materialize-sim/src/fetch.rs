@@ -377,6 +377,7 @@ impl Session {
                     buffer.bytes = datarow::copied(&buffer.bytes);
                 }
                 self.wire.send_rows(&buffer.bytes).await?;
+                self.world.inner().sent_bytes += buffer.bytes.len() as u64;
                 buffer.bytes.clear();
             }
             let drained = matches!(until, Until::Drained) && buffer.room < limit;

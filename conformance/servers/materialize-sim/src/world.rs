@@ -99,6 +99,8 @@ pub(crate) struct Inner {
     pub(crate) max_result_size: u64,
     /// The maximum size of the data that a client has not fetched yet, in bytes.
     pub(crate) max_buffered_bytes: u64,
+    /// The size of the rows that all subscriptions have sent.
+    pub(crate) sent_bytes: u64,
     /// How far behind the clock a SERIALIZABLE transaction reads, in milliseconds.
     pub(crate) serializable_lag: u64,
     pub(crate) logins: Logins,
@@ -183,6 +185,7 @@ impl World {
                 privileges: Privileges::default(),
                 max_result_size: DEFAULT_MAX_RESULT_SIZE,
                 max_buffered_bytes: u64::MAX,
+                sent_bytes: 0,
                 serializable_lag: 0,
                 logins: Logins::Accepted,
                 password: None,

@@ -282,11 +282,16 @@ async fn a_slow_reader_does_not_make_the_server_keep_rows() {
     let mut tail = Tail::start(&world, &[&table.name, "--memory", "1MiB"]);
     tail.next().unwrap();
     let large = "x".repeat(100_000);
+    // Nobody reads the output meanwhile.
     for key in 10..100 {
+        let with_row = control.sent_bytes() + large.len() as u64;
         let insert = format!("INSERT INTO {} VALUES ({key}, '{large}')", table.name);
         world.sql(&[&insert]).await.unwrap();
+        e2e::until("the fetch of a row", async || {
+            control.sent_bytes() >= with_row
+        })
+        .await;
     }
-    tokio::time::sleep(Duration::from_millis(300)).await;
     insert(&world, &table, 5).await;
     let rows = tail.until("k", 5.into());
     assert_eq!(rows.len(), 91);

@@ -63,11 +63,11 @@ async fn every_type_is_equal_in_postgresql_and_a_changed_value_is_found() {
     let config = postgres.config(&[&table]).unwrap();
     let mut host = postgres.host_with(&config).unwrap();
     let editor = postgres.connect().await.unwrap();
-    while !matches!(editor.query("SELECT 1 FROM types", &[]).await, Ok(found) if !found.is_empty())
-    {
-        assert!(host.runs().unwrap(), "{}", host.output());
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
+    host.until("the snapshot's rows", async |_| {
+        let found = editor.query("SELECT 1 FROM types", &[]).await;
+        found.is_ok_and(|found| !found.is_empty())
+    })
+    .await;
     let right = report(&postgres.world, &component, &[]).await;
     assert_eq!(counts(&right), [rows as u64, 0, 0, 0], "{right}");
     assert_eq!(right["not_compared"], json!([]));

@@ -1,7 +1,5 @@
 //! Faults in which workers lost, repeated or invented rows, or never recovered.
 
-use std::time::Duration;
-
 use anyhow::Context;
 use e2e::{Host, PATIENCE, component, edited, late, small_world};
 use materialize_sim::Failure;
@@ -215,13 +213,17 @@ async fn a_target_that_stands_still_does_not_make_the_server_cut_off_a_slow_clie
     let rows = late("POST", "/v2/namespaces/e2e-", "\"upsert_columns\"");
     world.turbopuffer.add_faults([rows]);
     let (t, text) = (&table.name, "x".repeat(500_000));
+    // While one write is held, the worker fetches five times as much as the server would buffer.
     for k in 2..12 {
+        let with_row = control.sent_bytes() + text.len() as u64;
         let insert = format!("INSERT INTO {t} VALUES ({k}, '{text}')");
         world.sql(&[&insert]).await.unwrap();
+        host.until("the fetch of a row", async |_| {
+            control.sent_bytes() >= with_row
+        })
+        .await;
+        world.held(1, &mut host).await.unwrap();
     }
-    world.held(1, &mut host).await.unwrap();
-    // For some time, the server has more rows in transit than it would buffer.
-    tokio::time::sleep(Duration::from_millis(500)).await;
     world.turbopuffer.clear_faults();
     world.caught_up(&table, &mut host).await.unwrap();
     host.terminate().unwrap();
