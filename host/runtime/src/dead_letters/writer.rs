@@ -10,7 +10,7 @@ use mz_sink_driver::{DeadLetters, FileDeadLetters, LogDeadLetters};
 use mz_sink_protocol::dead_letter::Refused;
 use mz_sink_protocol::duplicates::ResolvedViolations;
 
-use super::delivered::DeliveryTracker;
+use super::delivered::tracker::DeliveryTracker;
 use super::store::table;
 use crate::failure::Failure;
 use crate::state::State;
