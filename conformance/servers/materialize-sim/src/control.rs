@@ -266,6 +266,7 @@ impl Control {
     }
 
     /// Returns the size of the rows that all subscriptions have sent, in bytes.
+    #[doc(hidden)]
     pub fn sent_bytes(&self) -> u64 {
         self.world.inner().sent_bytes
     }
