@@ -25,7 +25,7 @@ use crate::batch::SinkError;
 use crate::ledger::{Entries, State, Version};
 use crate::types::{Guarantee, Op, Timestamp};
 pub use order::{Order, OrderBuilder, Selection};
-pub use piece_size::{PieceSize, Traffic};
+pub use piece_size::{Allowance, PieceSize, Traffic};
 pub use retry_queue::{Refusal, Rejection, Retry, RetryQueue, RowKey};
 pub use settled::{BatchKey, Settled};
 pub use verdicts::Verdicts;
@@ -81,7 +81,7 @@ pub enum Origin {
 pub struct KeyRecord {
     pub entries: Entries,
     pub letter: Option<Letter>,
-    /// Whether the same operation on the key has met a conflict in this batch.
+    /// Whether the same operation on the key has met a conflict in this batch, and is owed another attempt.
     pub has_conflict: bool,
 }
 
@@ -232,19 +232,14 @@ impl DeliveryMode {
         // The refusal of a key that another writer may own is recorded as its absence.
         let is_foreign = is_shared && !is_own;
         let is_refused = is_foreign || confirmed.is_some_and(|last| last.state == State::Rejected);
+        let has_conflict = is_batch && is_refused && record.has_conflict;
         let time = |entry: Version| entry.time;
-        match letter.filter(|letter| letter.has_row && is_refused) {
-            Some(letter) if entries.has_only_marks_of(change.state) => {
-                if letter.is_final {
-                    Verdict::Rejected
-                } else {
-                    Verdict::Send(Stage::DeadLetter, confirmed.map(time))
-                }
-            }
-            _ if is_batch && is_refused && record.has_conflict => {
-                Verdict::Send(Stage::Conflict, entries.newest().map(time))
-            }
-            _ => Verdict::Send(Stage::First, attempt.map(time)),
+        let is_unchanged = is_refused && entries.has_only_marks_of(change.state);
+        match letter.filter(|letter| letter.has_row && is_unchanged) {
+            Some(letter) if letter.is_final => Verdict::Rejected,
+            _ if has_conflict => Verdict::Send(Stage::Conflict, entries.newest().map(time)),
+            Some(_) => Verdict::Send(Stage::DeadLetter, confirmed.map(time)),
+            None => Verdict::Send(Stage::First, attempt.map(time)),
         }
     }
 

@@ -96,11 +96,15 @@ impl<S: Sink> Delivery<'_, S> {
         if (keeps_progress && rows.hide_settled()) || is_leased {
             self.record_snapshots().await?;
         }
+        prepare.piece_size().allowance = self.ledger.as_deref().and_then(Ledger::allowance);
         let span = tracing::info_span!("write");
         let mut follower = None;
         if is_leased {
             let sent = self.send_pieces(&mut rows).instrument(span.clone()).await;
             if let Some(ledger) = self.piece_ledger() {
+                if sent.is_err() {
+                    ledger.record_allowance(prepare);
+                }
                 let progress = rows.progress();
                 ledger.end_pieces(progress, sent.as_ref().err()).await;
             }

@@ -3,9 +3,12 @@
 //! A failure or a crash repeats one *piece* of rows, so a piece should take few requests. Small
 //! pieces, however, prevent batching and concurrency. A piece may therefore take a fixed share of the
 //! requests that have succeeded in a row, which bounds the repeated requests by that share. Under a
-//! quota, a piece also stops growing once it takes a whole window, since that gains no speed.
+//! quota, a piece also stops growing once it takes a whole window, since that gains no speed. A piece
+//! that the quota cuts short is sent again, so one piece ends where the quota ended last time.
 
 use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
 
 /// A piece may take one request for this many that have succeeded since the last failure.
 const SUCCESSES_PER_REQUEST: u64 = 16;
@@ -47,6 +50,14 @@ impl Traffic {
     }
 }
 
+/// What a quota allowed before it stopped the sink.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Allowance {
+    requests: u64,
+    /// The number of rows that fit in those requests.
+    rows: u64,
+}
+
 /// The size of a sink's next piece. The methods take the sink's counters, or `None` if it has none.
 pub struct PieceSize {
     rows: u64,
@@ -64,6 +75,10 @@ pub struct PieceSize {
     min_factor: u64,
     /// The limit since the last conflict, and the number of pieces after which it grows again.
     narrowed: (u64, u64),
+    /// The allowance that the sink can expect, which an earlier process may have measured.
+    pub allowance: Option<Allowance>,
+    /// The request counter when a quota last stopped the sink.
+    requests_at_stop: u64,
 }
 
 impl Default for PieceSize {
@@ -79,6 +94,8 @@ impl Default for PieceSize {
             last_window: 0,
             min_factor: MIN_FACTOR,
             narrowed: (u64::MAX, 0),
+            allowance: None,
+            requests_at_stop: 0,
         }
     }
 }
@@ -87,7 +104,34 @@ impl PieceSize {
     /// Starts a piece, and returns its maximum number of rows.
     pub fn begin(&mut self, now: Option<Traffic>) -> u64 {
         self.start = now.unwrap_or_default();
-        self.rows.min(self.narrowed.0)
+        let limit = self.rows_within_allowance().unwrap_or(u64::MAX);
+        self.rows.min(self.narrowed.0).min(limit)
+    }
+
+    /// Returns how many rows fit in the rest of the allowance. Once that is spent, there is no limit,
+    /// because the quota either refuses the whole piece or has grown.
+    fn rows_within_allowance(&self) -> Option<u64> {
+        let Allowance { requests, rows } = self.allowance.filter(|_| !self.was_free())?;
+        let left = requests.saturating_sub(self.spent());
+        let rows_per_request = self.rows_per_request.max(rows as f64 / requests as f64);
+        (left > 0).then(|| ((left as f64 * rows_per_request).round() as u64).max(1))
+    }
+
+    /// Returns the number of requests between the last stop and the current piece.
+    fn spent(&self) -> u64 {
+        self.start.requests.saturating_sub(self.requests_at_stop)
+    }
+
+    /// Returns the allowance after the current piece has failed, if a quota is the cause and has let
+    /// some requests through.
+    pub fn measure_allowance(&mut self, now: Option<Traffic>) -> Option<Allowance> {
+        let now = now.filter(|now| now.refusals > self.start.refusals)?;
+        let accepted = now.accepted.saturating_sub(self.start.accepted);
+        let mutations = now.mutations.saturating_sub(self.start.mutations);
+        let requests = self.spent() + accepted.max(mutations);
+        self.requests_at_stop = now.requests;
+        let rows = (requests as f64 * self.rows_per_request).round() as u64;
+        (requests > 0).then_some(Allowance { requests, rows })
     }
 
     /// Records that the current piece was delivered, with `rows` rows.
@@ -210,6 +254,54 @@ mod tests {
             }
         }
         (pieces, traffic.requests)
+    }
+
+    /// Returns the rows that a new process delivers on each of three nights, with `quota` requests each.
+    fn nightly_rows(cost: fn(u64) -> u64, quota: u64) -> [u64; 3] {
+        let mut allowance = None;
+        [(); 3].map(|()| {
+            let (mut traffic, mut delivered) = (Traffic::default(), 0);
+            let mut size = PieceSize {
+                allowance,
+                ..PieceSize::default()
+            };
+            loop {
+                let rows = size.begin(Some(traffic));
+                traffic.requests += cost(rows);
+                traffic.accepted = traffic.requests.min(quota);
+                if traffic.requests > quota {
+                    traffic.refusals += 1;
+                    allowance = size.measure_allowance(Some(traffic));
+                    return delivered;
+                }
+                size.delivered(rows, Some(traffic));
+                delivered += rows;
+            }
+        })
+    }
+
+    #[test]
+    fn a_steady_quota_wastes_no_request_after_the_first_night() {
+        for quota in (1..200).chain([1000, 15_000]) {
+            assert_eq!(nightly_rows(|rows| rows, quota)[1..], [quota; 2]);
+            assert_eq!(nightly_rows(|rows| 2 * rows, 2 * quota)[1..], [quota; 2]);
+        }
+    }
+
+    #[test]
+    fn a_known_quota_does_not_slow_a_sink_that_batches() {
+        let costs: [fn(u64) -> u64; 3] = [
+            |rows| rows.div_ceil(10),
+            |rows| rows.div_ceil(1000),
+            |rows| 5 + rows.div_ceil(100),
+        ];
+        for (cost, quota) in costs
+            .into_iter()
+            .flat_map(|cost| (1..200).map(move |n| (cost, n)))
+        {
+            let [first, later @ ..] = nightly_rows(cost, quota);
+            assert!(later.iter().all(|rows| *rows >= first), "{quota}");
+        }
     }
 
     #[test]

@@ -10,6 +10,7 @@ use super::entry::State;
 use super::page::Corrupt;
 use super::rows::Layout;
 use crate::checkpoint::Checkpoint;
+use crate::delivery::Allowance;
 use crate::owner::Stamp;
 use crate::types::Timestamp;
 
@@ -97,6 +98,12 @@ impl KeySet {
 
     pub fn insert(&mut self, key: &[u8]) {
         self.0.insert(xxh3_64(key));
+    }
+
+    /// Removes `key`, and returns whether the set contained it.
+    #[doc(hidden)]
+    pub fn remove(&mut self, key: &[u8]) -> bool {
+        self.0.remove(&xxh3_64(key))
     }
 }
 
@@ -196,6 +203,10 @@ pub struct Manifest {
     /// The changes that have met a conflict since `batch_start`. See [`Self::conflict_key`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub conflicts: Option<KeySet>,
+    /// What the target's quota allowed before it last stopped the sink.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub allowance: Option<Allowance>,
 }
 
 impl Manifest {
@@ -220,6 +231,7 @@ impl Manifest {
             batch_start: None,
             last_delivery: None,
             conflicts: None,
+            allowance: None,
         }
     }
 

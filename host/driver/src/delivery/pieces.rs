@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use mz_sink_protocol::batch::{BatchRows as _, Failure, Piece, PullError, SinkError};
 use mz_sink_protocol::chunk::Chunk;
 use mz_sink_protocol::delivery::{
-    POSSIBLE_LEFTOVER, PieceOutcome, Refusal, Rejection, Retry, is_conflict,
+    CONFLICTS, POSSIBLE_LEFTOVER, PieceOutcome, Refusal, Rejection, Retry, is_conflict,
 };
 use mz_sink_protocol::keys;
 use mz_sink_protocol::types::Envelope;
@@ -187,7 +187,7 @@ impl<S: Sink> Delivery<'_, S> {
 
     /// Writes the dead letters of the queued rows. If `is_final`, a row with a conflict fails the write.
     /// Otherwise it waits for the next attempt.
-    fn end_retries(&self, batch: &BatchReader, is_final: bool) -> Result<(), Error> {
+    fn end_retries(&mut self, batch: &BatchReader, is_final: bool) -> Result<(), Error> {
         let retries = self.prepare.settled().retries.drain(is_final);
         let first_optional = batch.whole_rows() - self.prepare.settled().optional;
         let mut failure = None;
@@ -197,6 +197,11 @@ impl<S: Sink> Delivery<'_, S> {
                 _ if position >= first_optional => {}
                 Refusal::Rejected(rejection) => {
                     batch.keep_letter(&row, 0, &rejection).map_err(not_kept)?;
+                    let view = &self.write.views[row.view as usize];
+                    let is_cut_short = !is_final && CONFLICTS.contains(&&*rejection.category);
+                    if let Some(ledger) = self.piece_ledger() {
+                        ledger.record_letter(view, &row, is_cut_short);
+                    }
                 }
                 Refusal::Failed(error) => {
                     failure.get_or_insert(error);

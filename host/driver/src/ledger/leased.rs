@@ -161,6 +161,19 @@ impl Ledger {
         Ok(())
     }
 
+    /// Records in memory that a queued `row` has become a dead letter. If the end of the write has cut
+    /// its retries short, the batch owes it another attempt. It gets only one, so that rows which always
+    /// conflict cannot use up every quota.
+    pub(crate) fn record_letter(&mut self, view: &View, row: &Chunk, is_cut_short: bool) {
+        let (mut codec, mut key) = (self.codec(view), Vec::new());
+        codec.key(row, 0, &mut key);
+        let change = Manifest::conflict_key(&key, codec.version(row, 0).state);
+        let conflicts = self.log.manifest.conflicts.get_or_insert_default();
+        if !conflicts.remove(&change) && is_cut_short {
+            conflicts.insert(&change);
+        }
+    }
+
     pub(crate) fn last_delivery(&self) -> Option<Timestamp> {
         self.log.manifest.last_delivery
     }

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use mz_sink_protocol::delivery::Allowance;
 use mz_sink_protocol::ledger::{Layout, Plan, Run, RunBuilder};
 use mz_sink_protocol::session::Write;
 use mz_sink_protocol::types::Envelope;
@@ -138,6 +139,18 @@ impl Ledger {
         self.log.publish(0, false).await
     }
 
+    /// Returns what the target's quota allowed before it last stopped the sink.
+    pub(crate) fn allowance(&self) -> Option<Allowance> {
+        self.log.manifest.allowance
+    }
+
+    /// Records the allowance in memory if a quota has ended the write. Returns whether it has.
+    pub(crate) fn record_allowance(&mut self, prepare: &Prepare) -> bool {
+        let measured = prepare.piece_size().measure_allowance(prepare.traffic());
+        self.log.manifest.allowance = measured.or(self.allowance());
+        measured.is_some()
+    }
+
     /// Gives up the confirmations that are not stored yet, because of `error`. Their marks are
     /// stored, so those keys only stay in doubt.
     pub(crate) fn abandon_progress(&mut self, error: &Error) {
@@ -170,7 +183,11 @@ impl Ledger {
             // Read the progress first, so that it counts no row that stays unconfirmed.
             let progress = prepare.progress.delivery().unwrap_or_default();
             let rows = position..prepare.settled().first_unsettled();
-            match self.confirm_rows(write, progress, &pulled, rows).await {
+            let mut confirmed = self.confirm_rows(write, progress, &pulled, rows).await;
+            if confirmed.is_ok() && ended.is_ok() && self.record_allowance(prepare) {
+                confirmed = self.store_progress(progress).await.and(confirmed);
+            }
+            match confirmed {
                 Ok(_) if ended.is_ok() => return,
                 Ok(next) => position = next,
                 Err(error) => return self.abandon_progress(&error),
