@@ -81,8 +81,8 @@ pub enum Origin {
 pub struct KeyRecord {
     pub entries: Entries,
     pub letter: Option<Letter>,
-    /// Whether the same operation on the key has met a conflict in this batch, and is owed another attempt.
-    pub has_conflict: bool,
+    /// When the same operation on the key last met a conflict, if this batch owes it another attempt.
+    pub conflict: Option<Timestamp>,
 }
 
 /// The open dead letter of a key.
@@ -232,12 +232,12 @@ impl DeliveryMode {
         // The refusal of a key that another writer may own is recorded as its absence.
         let is_foreign = is_shared && !is_own;
         let is_refused = is_foreign || confirmed.is_some_and(|last| last.state == State::Rejected);
-        let has_conflict = is_batch && is_refused && record.has_conflict;
+        let conflict = record.conflict.filter(|_| is_batch && is_refused);
         let time = |entry: Version| entry.time;
         let is_unchanged = is_refused && entries.has_only_marks_of(change.state);
         match letter.filter(|letter| letter.has_row && is_unchanged) {
             Some(letter) if letter.is_final => Verdict::Rejected,
-            _ if has_conflict => Verdict::Send(Stage::Conflict, entries.newest().map(time)),
+            _ if conflict.is_some() => Verdict::Send(Stage::Conflict, conflict),
             Some(_) => Verdict::Send(Stage::DeadLetter, confirmed.map(time)),
             None => Verdict::Send(Stage::First, attempt.map(time)),
         }

@@ -53,7 +53,7 @@ pub struct RetryQueue {
     /// The number of pieces in which the sink has delivered a row.
     deliveries: u64,
     is_reversed: bool,
-    /// Whether earlier workers have tried every outstanding row since the last delivery.
+    /// Whether earlier workers have finished a round in which every conflict remained.
     pub is_stalled: bool,
 }
 
@@ -82,7 +82,7 @@ impl RetryQueue {
 
     /// Ends a piece in which the sink has delivered a row.
     pub fn record_delivery(&mut self) {
-        (self.deliveries, self.is_stalled) = (self.deliveries + 1, false);
+        self.deliveries += 1;
     }
 
     pub(super) fn positions(&self) -> impl Iterator<Item = u64> {

@@ -81,6 +81,8 @@ pub struct Settled {
     pub retries: RetryQueue,
     /// The number of rows that a leased sink has rejected in this batch.
     pub rejections: u64,
+    /// The number of rows at the end of the batch that an earlier worker has seen refused.
+    pub late: u64,
     /// The number of rows at the end of the batch that have a dead letter already.
     pub optional: u64,
     /// The [unproved](super::Verdict::Unproved) deletes that have no dead letter yet.
@@ -180,7 +182,7 @@ impl Settled {
             self.add(rows);
         }
         (self.order, self.leading_deletes) = (order.map(Arc::new), verdicts.leading_deletes);
-        self.optional = verdicts.optional;
+        (self.late, self.optional) = (verdicts.late, verdicts.optional);
         self.unchecked.clear();
     }
 

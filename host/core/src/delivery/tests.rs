@@ -38,6 +38,8 @@ fn a_row_is_sent_unless_its_record_settles_it() {
         ("in doubt", EXCLUSIVE, batch, ROW, &[(12, ROW, false)], None, Send(First, None)),
         ("deleted after a conflict of its put", EXCLUSIVE, batch, Deleted, &[(12, Rejected, true)], None, Send(First, Some(12))),
         ("conflict", EXCLUSIVE, batch, Deleted, &[(12, Rejected, true)], None, Send(Conflict, Some(12))),
+        ("conflict with a dead letter", EXCLUSIVE, batch, ROW, &[(12, Rejected, true)], Some((12, true)), Send(Conflict, Some(12))),
+        ("conflict, key forgotten", SHARED, batch, ROW, &[], None, Send(Conflict, Some(12))),
         ("rejected", EXCLUSIVE, batch, ROW, &[(5, Rejected, true)], Some((5, true)), Send(DeadLetter, Some(5))),
         ("rejected, foreign", SHARED, batch, ROW, &[], Some((5, true)), Send(DeadLetter, None)),
         ("rejected, changed", EXCLUSIVE, batch, ROW, &[(5, Rejected, true)], Some((5, false)), Send(First, None)),
@@ -52,7 +54,7 @@ fn a_row_is_sent_unless_its_record_settles_it() {
     for &(case, mode, origin, state, entries, letter, expected) in cases {
         let entries = entries.iter();
         let record = KeyRecord {
-            has_conflict: case == "conflict",
+            conflict: case.starts_with("conflict").then_some(12),
             entries: Entries(
                 entries
                     .map(|entry| (Version::new(entry.0, entry.1), entry.2))

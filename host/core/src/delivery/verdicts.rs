@@ -13,6 +13,8 @@ const COHORTS: u64 = 16;
 #[derive(Default)]
 pub struct Verdicts {
     pub(super) withheld: RangeSet<u64>,
+    /// The number of rows that are not in [`Stage::First`].
+    pub(super) late: u64,
     /// The number of rows in [`Stage::DeadLetter`].
     pub(super) optional: u64,
     /// The number of deletes that go before all puts.
@@ -27,6 +29,7 @@ impl Verdicts {
         match verdict {
             Verdict::Send(Stage::First, None) => {}
             Verdict::Send(stage, time) => {
+                self.late += u64::from(stage != Stage::First);
                 self.optional += u64::from(stage == Stage::DeadLetter);
                 // The ledger forgets when it tried a key of another writer, so those keys rotate.
                 let time = time.unwrap_or(position.wrapping_add(seed) % COHORTS);
@@ -36,14 +39,11 @@ impl Verdicts {
         }
     }
 
-    /// Whether the target has refused each outstanding one of the batch's `rows` after the `last_delivery`.
-    pub fn is_stalled(&self, rows: u64, last_delivery: Option<Timestamp>) -> bool {
-        let stalled = self.attempts.iter().filter(|(stage, time, _)| {
-            *stage == Stage::DeadLetter
-                || (*stage == Stage::Conflict && Some(*time) > last_delivery)
-        });
-        let withheld: u64 = self.withheld.iter().map(|rows| rows.end - rows.start).sum();
-        stalled.count() as u64 + withheld == rows
+    /// Whether the batch has rows in [`Stage::Conflict`], and the target has refused each of them again
+    /// in the round that began at `round_start`.
+    pub fn is_stalled(&self, round_start: Option<Timestamp>) -> bool {
+        let conflicts = self.attempts.iter().filter(|row| row.0 == Stage::Conflict);
+        conflicts.map(|(_, time, _)| *time).min() > round_start
     }
 
     /// Returns a function from a row's position to its stage and its cohort. Cohort 0 has the keys

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
-use xxhash_rust::xxh3::xxh3_64;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::entry::State;
 use super::page::Corrupt;
@@ -99,12 +99,6 @@ impl KeySet {
     pub fn insert(&mut self, key: &[u8]) {
         self.0.insert(xxh3_64(key));
     }
-
-    /// Removes `key`, and returns whether the set contained it.
-    #[doc(hidden)]
-    pub fn remove(&mut self, key: &[u8]) -> bool {
-        self.0.remove(&xxh3_64(key))
-    }
 }
 
 /// A series of attempts at one snapshot. An attempt that [follows](Self::follows) the previous
@@ -197,12 +191,13 @@ pub struct Manifest {
     /// The value of `sequence` at the first attempt at the uncommitted batch.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub batch_start: Option<u64>,
-    /// The value of `sequence` when a leased sink last delivered a row.
+    /// The value of `sequence` when a leased sink began its current round of retries.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub last_delivery: Option<u64>,
-    /// The changes that have met a conflict since `batch_start`. See [`Self::conflict_key`].
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub conflicts: Option<KeySet>,
+    pub round_start: Option<u64>,
+    /// The changes since `batch_start` that are owed another attempt after a conflict, each with the
+    /// time of its last one. See [`Self::conflict_key`].
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub conflict_times: BTreeMap<u64, Timestamp>,
     /// What the target's quota allowed before it last stopped the sink.
     #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -229,8 +224,8 @@ impl Manifest {
             progress: None,
             sequence: None,
             batch_start: None,
-            last_delivery: None,
-            conflicts: None,
+            round_start: None,
+            conflict_times: BTreeMap::new(),
             allowance: None,
         }
     }
@@ -273,9 +268,12 @@ impl Manifest {
         *self.sequence.insert(last.saturating_add(1))
     }
 
-    /// Identifies a put or a delete of `key` in [`Self::conflicts`].
-    pub fn conflict_key(key: &[u8], state: State) -> Vec<u8> {
-        [key, &[u8::from(state == State::Deleted)]].concat()
+    /// Identifies a put or a delete of `key` in [`Self::conflict_times`].
+    pub fn conflict_key(view: u32, key: &[u8], state: State) -> u64 {
+        xxh3_64_with_seed(
+            key,
+            u64::from(view) << 1 | u64::from(state == State::Deleted),
+        )
     }
 
     /// Returns all runs.

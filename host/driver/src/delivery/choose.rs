@@ -113,9 +113,9 @@ impl<S: Sink> Delivery<'_, S> {
             if is_new && (self.prepare.mode.is_leased() || adds_rows) {
                 order = self.sort(rows, &mut verdicts)?;
             }
-            let last_delivery = self.ledger.as_deref().and_then(Ledger::last_delivery);
+            let round_start = self.ledger.as_deref().and_then(Ledger::round_start);
             let mut settled = self.prepare.settled();
-            settled.retries.is_stalled = verdicts.is_stalled(rows.info().rows, last_delivery);
+            settled.retries.is_stalled = verdicts.is_stalled(round_start);
             settled.decide(verdicts, order);
         }
         let order = self.prepare.settled().order.clone();

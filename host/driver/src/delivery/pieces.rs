@@ -63,11 +63,11 @@ impl<S: Sink> Delivery<'_, S> {
                 sent = Ok(());
             }
         }
+        let ended = self.end_retries(batch, sent.is_ok());
         // A quota must not hide a conflict that no row can end.
         if temporary_failure(&sent).is_some() && prepare.settled().retries.is_stalled {
             self.end_retries(batch, true)?;
         }
-        let ended = self.end_retries(batch, sent.is_ok());
         sent.and(ended)
     }
 
@@ -197,10 +197,11 @@ impl<S: Sink> Delivery<'_, S> {
                 _ if position >= first_optional => {}
                 Refusal::Rejected(rejection) => {
                     batch.keep_letter(&row, 0, &rejection).map_err(not_kept)?;
-                    let view = &self.write.views[row.view as usize];
+                    // A conflict whose retries were cut short gets one more attempt. Further ones
+                    // would let rows that always conflict use up every quota.
                     let is_cut_short = !is_final && CONFLICTS.contains(&&*rejection.category);
-                    if let Some(ledger) = self.piece_ledger() {
-                        ledger.record_letter(view, &row, is_cut_short);
+                    if !self.set_conflict(&row, 0, false) && is_cut_short {
+                        self.set_conflict(&row, 0, true);
                     }
                 }
                 Refusal::Failed(error) => {
@@ -212,6 +213,13 @@ impl<S: Sink> Delivery<'_, S> {
         }
         batch.report_progress();
         failure.map_or(Ok(()), |error| Err(error.into()))
+    }
+
+    /// See [`Ledger::set_conflict`].
+    fn set_conflict(&mut self, chunk: &Chunk, row: usize, is_owed: bool) -> bool {
+        let view = &self.write.views[chunk.view as usize];
+        let ledger = self.piece_ledger();
+        ledger.is_some_and(|ledger| ledger.set_conflict(view, chunk, row, is_owed))
     }
 
     /// Marks, sends and confirms some `rows` of `batch`. Returns false if one of several has met a
@@ -241,12 +249,22 @@ impl<S: Sink> Delivery<'_, S> {
                 settled => settled?,
             }
         }
+        // Rows that merely keep changing start no round, or a lasting conflict would never be reported.
+        let first_late = batch.whole_rows() - prepare.settled().late;
+        let is_late = rows.is_retry || rows.positions.iter().any(|rows| rows.end > first_late);
+        let has_delivered = sent.is_ok() && rejected.len() < count as usize;
+        if (is_late && has_delivered) || (!is_late && outcome == PieceOutcome::Conflict) {
+            prepare.settled().retries.is_stalled = false;
+            if let Some(ledger) = self.piece_ledger() {
+                ledger.start_round();
+            }
+        }
         match sent {
             Ok(()) => {
                 prepare.piece_size().delivered(count, prepare.traffic());
                 let refusal = |index| Some(rejected.get(&index)?.clone().map(Refusal::Rejected));
                 self.record(&rows, rejected.is_empty(), refusal);
-                if rejected.len() < count as usize {
+                if has_delivered {
                     prepare.settled().retries.record_delivery();
                 }
                 if !rows.is_retry {
@@ -278,14 +296,15 @@ impl<S: Sink> Delivery<'_, S> {
     /// Settles or queues each of the `rows`. `refusal_of` takes a row's index, and returns `None` if
     /// it was delivered, or `Some(None)` if it has become a dead letter.
     fn record(
-        &self,
+        &mut self,
         rows: &Rows,
         all_delivered: bool,
         refusal_of: impl Fn(u64) -> Option<Option<Refusal>>,
     ) {
-        let letters = self.prepare.open_letters.as_ref();
+        let (prepare, views) = (self.prepare, &self.write.views);
+        let letters = prepare.open_letters.as_ref();
         let letters = letters.filter(|letters| !letters.is_empty());
-        let mut settled = self.prepare.settled();
+        let mut settled = prepare.settled();
         if all_delivered && letters.is_none() && settled.retries.is_empty() {
             return (rows.positions.iter()).for_each(|rows| settled.insert(rows.clone()));
         }
@@ -293,14 +312,18 @@ impl<S: Sink> Delivery<'_, S> {
         let all = chunks.flat_map(|chunk| (0..chunk.rows()).map(move |row| (chunk, row)));
         let positions = rows.positions.iter().cloned().flatten();
         for (index, (position, (chunk, row))) in (0..).zip(positions.zip(all)) {
-            let view = &self.write.views[chunk.view as usize];
+            let view = &views[chunk.view as usize];
             let key = (chunk.view, keys::key(view, chunk, row));
             // A later change of the key makes the queued one pointless.
-            if let Some(earlier) = settled.retries.remove(&key).filter(|at| *at < position) {
+            let queued = settled.retries.remove(&key);
+            if let Some(earlier) = queued.filter(|at| *at < position) {
                 settled.insert(earlier..earlier + 1);
             }
             match refusal_of(index) {
                 Some(Some(refusal)) => {
+                    if matches!(refusal, Refusal::Failed(_)) {
+                        self.set_conflict(chunk, row, true);
+                    }
                     let retry = Retry {
                         position,
                         row: select(chunk, row..row + 1),
@@ -311,6 +334,9 @@ impl<S: Sink> Delivery<'_, S> {
                 }
                 Some(None) => {}
                 None => {
+                    if queued.is_some() {
+                        self.set_conflict(chunk, row, false);
+                    }
                     let after = chunk.timestamps[row].saturating_add(1);
                     (letters.iter()).for_each(|letters| letters.close(view, chunk, row, after));
                 }

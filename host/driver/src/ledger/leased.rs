@@ -103,11 +103,7 @@ impl Ledger {
         rejected: &[u64],
         is_retry: bool,
     ) -> Result<(), Error> {
-        let (is_shared, manifest) = (self.mode.shares_target(), &mut self.log.manifest);
-        let has_accepted = manifest.sequence > Some(marks.first + rejected.len() as u64);
-        if outcome == PieceOutcome::Delivered && has_accepted {
-            manifest.last_delivery = manifest.sequence;
-        }
+        let is_shared = self.mode.shares_target();
         // Unlike new entries, a mark shows a later worker which rows were sent.
         let keeps_mark = match outcome {
             PieceOutcome::Throttled => !is_shared && !is_retry,
@@ -129,10 +125,6 @@ impl Ledger {
                     let is_own = !is_shared || earlier.is_own(true);
                     let is_rejected = rejected.binary_search(&(sent.time - marks.first)).is_ok()
                         || (is_retry && is_own && outcome == PieceOutcome::Failed);
-                    if outcome == PieceOutcome::Conflict {
-                        let conflicts = self.log.manifest.conflicts.get_or_insert_default();
-                        conflicts.insert(&Manifest::conflict_key(key, sent.state));
-                    }
                     // An earlier put may have arrived, unless the target rejects that same row.
                     let ends_doubt = if is_rejected {
                         earlier.has_only_marks_of(sent.state)
@@ -161,21 +153,34 @@ impl Ledger {
         Ok(())
     }
 
-    /// Records in memory that a queued `row` has become a dead letter. If the end of the write has cut
-    /// its retries short, the batch owes it another attempt. It gets only one, so that rows which always
-    /// conflict cannot use up every quota.
-    pub(crate) fn record_letter(&mut self, view: &View, row: &Chunk, is_cut_short: bool) {
+    /// Records in memory whether the batch owes a `row` of `chunk` another attempt after a conflict.
+    /// Returns whether it did before.
+    pub(crate) fn set_conflict(
+        &mut self,
+        view: &View,
+        chunk: &Chunk,
+        row: usize,
+        is_owed: bool,
+    ) -> bool {
         let (mut codec, mut key) = (self.codec(view), Vec::new());
-        codec.key(row, 0, &mut key);
-        let change = Manifest::conflict_key(&key, codec.version(row, 0).state);
-        let conflicts = self.log.manifest.conflicts.get_or_insert_default();
-        if !conflicts.remove(&change) && is_cut_short {
-            conflicts.insert(&change);
-        }
+        codec.key(chunk, row, &mut key);
+        let change = Manifest::conflict_key(chunk.view, &key, codec.version(chunk, row).state);
+        let manifest = &mut self.log.manifest;
+        let earlier = match manifest.sequence.filter(|_| is_owed) {
+            Some(now) => manifest.conflict_times.insert(change, now),
+            None => manifest.conflict_times.remove(&change),
+        };
+        earlier.is_some()
     }
 
-    pub(crate) fn last_delivery(&self) -> Option<Timestamp> {
-        self.log.manifest.last_delivery
+    /// Returns the time since which the rows with conflicts have been retried without success.
+    pub(crate) fn round_start(&self) -> Option<Timestamp> {
+        self.log.manifest.round_start
+    }
+
+    /// Records in memory that every row with a conflict is due for another attempt.
+    pub(crate) fn start_round(&mut self) {
+        self.log.manifest.round_start = self.log.manifest.sequence;
     }
 
     /// Stores the outcome of the last piece, unless the batch's commit is about to do that. `error` is

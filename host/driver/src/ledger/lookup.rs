@@ -28,15 +28,15 @@ impl Ledger {
         let runs = self.table(view).map(|table| table.runs.clone());
         let entries = self.log.look_up(&runs.unwrap_or_default(), &keys).await?;
         let letters = self.pending.as_ref().map(|pending| &pending.letters);
-        let conflicts = self.log.manifest.conflicts.as_ref();
+        let conflicts = &self.log.manifest.conflict_times;
         let record = |(index, entries): (usize, Entries)| {
             let (key, version, (chunk, row)) = (&keys[index], versions[index], rows[index]);
             let letters = letters.and_then(|letters| letters.get(chunk.view as usize));
+            let change = Manifest::conflict_key(chunk.view, key, version.state);
             let record = KeyRecord {
                 entries,
                 letter: letters.and_then(|letters| letters.find(key, view, chunk, row)),
-                has_conflict: conflicts
-                    .is_some_and(|all| all.contains(&Manifest::conflict_key(key, version.state))),
+                conflict: conflicts.get(&change).copied(),
             };
             (version, record)
         };

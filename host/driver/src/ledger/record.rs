@@ -102,7 +102,7 @@ impl Ledger {
             && !self.mode.shares_target();
         if starts_load || has_old_order || !(overlaps || is_interrupted) {
             self.log.manifest.batch_start = manifest.sequence;
-            self.log.manifest.conflicts = None;
+            self.log.manifest.conflict_times.clear();
         } else if overlaps && snapshots.is_empty() && self.envelope == Envelope::Diff {
             // A merge removes the entries that several attempts have recorded.
             self.log.compact(None).await?;

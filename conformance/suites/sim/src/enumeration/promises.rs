@@ -191,11 +191,15 @@ impl Oracle {
     }
 
     /// Counts the dead letters for the current row of `key` that no later accepted change has closed.
-    /// They supersede those for its earlier rows.
+    /// They supersede those for its earlier rows. If the row has left the view and returned in a gap of
+    /// the history, its first dead letter still describes it.
     pub(super) fn open_letters(&self, letters: &[Change], key: Key) -> usize {
         let is_open = |letter: &&Change| letter.key == key && letter.time >= self.accepted_at[key];
         let open = letters.iter().filter(is_open);
-        open.filter(|letter| self.is_current(**letter)).count()
+        let has_row = |letter: &Change| letter.value == self.view()[key];
+        let is_last_current = open.clone().next_back().is_some_and(has_row);
+        let current = open.filter(|letter| self.is_current(**letter));
+        current.count().max(is_last_current.into())
     }
 
     /// Checks a sink that has caught up. A repair is still due for the `lost` keys.
