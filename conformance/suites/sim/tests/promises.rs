@@ -3,7 +3,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-use mz_sink_sim::{Bug, Cut, Search, run_seed};
+use mz_sink_sim::{Bug, Cut, Enumeration, Search, run_seed};
 
 fn search(seeds: u64, bug: Option<Bug>) -> Search {
     Search {
@@ -38,6 +38,40 @@ fn a_continued_resync_keeps_the_dead_letter_of_an_unchanged_row() {
         ..Cut::default()
     };
     assert_eq!(run_seed(6, &cut, None).unwrap().1.broken, None);
+}
+
+fn assert_passes(cases: &[&str]) {
+    for case in cases {
+        let summary = Enumeration::Case(case.to_string()).run(1).unwrap();
+        assert!(summary.failures.is_empty(), "{:#?}", summary.trace);
+    }
+}
+
+#[test]
+fn a_quota_just_above_the_rate_of_change_lets_a_sink_finish() {
+    assert_passes(&[
+        "parents reject resume second-view=1 [0=a 1=^0 2=a] nights=2,changing=0",
+        "plain fail resync second-view=2 [] [0=bad 1=a 2=a] run nights=2,changing=1",
+        "shared fail resume foreign=0 foreign=1 [0=a] [1=a] [2=a] run run nights=2,changing=0",
+        "events fail resume [] [0=a 1=a 2=a] run nights=2,changing=0",
+    ]);
+}
+
+#[test]
+fn a_conflict_is_tried_again_after_a_quota_has_cut_its_retries_short() {
+    assert_passes(&[
+        "parents reject resume [] [0=a 1=^2 2=^0] run nights=2,changing=0",
+        "parents reject resume [0=^1 1=a 2=^0] nights=1",
+        "parents fail resume [0=^1 1=^2 2=a] nights=1",
+    ]);
+}
+
+#[test]
+fn a_lasting_conflict_is_reported_although_other_rows_keep_changing() {
+    assert_passes(&[
+        "shared fail resume foreign=0 foreign=2 [0=a] [1=a 2=a] run nights=2,changing=1",
+        "shared fail resync second-view=2 foreign=0 foreign=2 [2=a] [0=a 1=a] run nights=2,changing=1",
+    ]);
 }
 
 #[test]
