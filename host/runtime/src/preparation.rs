@@ -1,10 +1,22 @@
 //! Judges whether a sink can start, for `serve`, `check`, `plan` and `deploy` alike. Internal.
 
+use mz_sink_config::{CheckpointStore, Config};
 use mz_sink_message::Message;
 use mz_sink_preflight::Finding;
 pub use mz_sink_preflight::Level;
+use tempfile::TempDir;
 
 use crate::{Deployment, Failure, grants, machine, route};
+
+/// Moves a tenant's checkpoint file into a temporary folder, which stands in for the one that `serve`
+/// creates. Keep the result for as long as the sink is in use.
+pub fn use_scratch_folder(config: &mut Config) -> Result<TempDir, Failure> {
+    let scratch = tempfile::tempdir().map_err(|error| Failure::failed("runtime", error))?;
+    if let Some(CheckpointStore::File(path)) = &mut config.checkpoint.store {
+        *path = scratch.path().join("checkpoint");
+    }
+    Ok(scratch)
+}
 
 /// Judges a sink by its configuration and component. Reads no secret, and neither connects nor
 /// writes. [`Deployment::sink`] is the step that reads the secrets.

@@ -3,7 +3,6 @@
 //! `plan` often lacks the secrets and certificates of `serve`, so an error in the step that reads
 //! them is a warning.
 
-use mz_sink_config::CheckpointStore;
 use mz_sink_config::tenants::{Listing, SinkName, TenantSink};
 use mz_sink_runtime::deployment::{self, LoadedComponent};
 use mz_sink_runtime::{Config, Deployment, Failure, fetch, load, preparation};
@@ -80,11 +79,7 @@ impl<'a> DryRun<'a> {
         loaded: LoadedComponent,
     ) -> Result<(), Failure> {
         let mut offline = config.clone();
-        // `serve` creates the sink's folder.
-        let scratch = tempfile::tempdir().map_err(|error| Failure::failed("runtime", error))?;
-        if let Some(CheckpointStore::File(path)) = &mut offline.checkpoint.store {
-            *path = scratch.path().join("checkpoint");
-        }
+        let _scratch = preparation::use_scratch_folder(&mut offline)?;
         let source = &mut offline.materialize;
         (source.password_env, source.password_file) = (None, None);
         if let Some((address, query)) = source.url.split_once('?') {

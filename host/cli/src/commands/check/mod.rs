@@ -6,7 +6,7 @@ use clap::Args;
 use mz_sink_config::CheckpointStore;
 use mz_sink_preflight::{Finding, Level};
 use mz_sink_runtime::check::{self, CheckOptions, Report};
-use mz_sink_runtime::{Deployment, Failure};
+use mz_sink_runtime::{Deployment, Failure, preparation};
 
 use crate::commands::chosen::ChosenSink;
 use crate::commands::runtime::block_on;
@@ -70,16 +70,17 @@ pub(super) fn print(
         )?;
     }
     // `serve` creates a sink's folder. Other commands need it, because it may be an unmounted volume.
-    let (is_served, mut scratch) = (config.is_served(), None);
-    if let Some(CheckpointStore::File(path)) = &mut config.checkpoint.store
-        && let Some(folder) = path.parent().filter(|folder| is_served && !folder.exists())
+    let _scratch;
+    if let Some(CheckpointStore::File(path)) = &config.checkpoint.store
+        && let Some(folder) = path
+            .parent()
+            .filter(|it| config.is_served() && !it.exists())
     {
         let text =
             "does not exist, so the sink starts anew; if it has run before, restore this folder";
         let folder = folder.display().to_string();
         report.add(Finding::bad("checkpoint", &folder, Level::Warning, text))?;
-        let empty = tempfile::tempdir().map_err(|error| Failure::failed("runtime", error))?;
-        *path = scratch.insert(empty).path().join("checkpoint");
+        _scratch = preparation::use_scratch_folder(&mut config)?;
     }
     let checked = block_on(async {
         let deployment = Deployment::load(component, config, None).await?;
