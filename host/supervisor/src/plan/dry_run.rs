@@ -5,7 +5,8 @@
 
 use mz_sink_config::tenants::{Listing, SinkName, TenantSink};
 use mz_sink_runtime::deployment::{self, LoadedComponent};
-use mz_sink_runtime::{Config, Deployment, Failure, fetch, load, preparation};
+use mz_sink_runtime::preparation::{self, Level};
+use mz_sink_runtime::{Config, Deployment, Failure, fetch, load};
 use mz_sink_sandbox::Engine;
 
 use crate::{resources, sessions};
@@ -89,22 +90,45 @@ impl<'a> DryRun<'a> {
         }
         deployment::check_operator_settings(&offline)?;
         let deployment = Deployment::with(loaded, offline)?;
-        for warning in preparation::verdict(preparation::findings(
-            &deployment,
-            preparation::Level::Warning,
-        ))? {
+        for warning in preparation::verdict(preparation::findings(&deployment, Level::Warning))? {
             self.warnings.push(format!("{name}: {warning}"));
         }
-        let mut secrets = config.secret_sources.iter();
-        // Reading a pipe could block, or take the password that is meant for `serve`.
-        let password = config.materialize.password_file.as_ref();
-        if password.is_none_or(|file| file.is_file() || !file.exists())
-            && secrets.all(|(name, source)| source.command.is_none() && !config.is_piped(name))
-            && let Err(error) = deployment::connect_options(config).and_then(|_| deployment.sink())
-        {
+        if let Err(error) = self.read_secrets(name, config, &deployment) {
             let warning = format!("{name} cannot start in this environment: {error}");
             self.warnings.push(warning);
         }
         Ok(())
+    }
+
+    /// Reads the secrets of `config`, and warns of those that come from a command or a pipe. Reading a
+    /// pipe could block, or take the value that is meant for `serve`.
+    fn read_secrets(
+        &mut self,
+        name: &SinkName,
+        config: &Config,
+        offline: &Deployment,
+    ) -> Result<(), Failure> {
+        let mut unread = Vec::new();
+        match &config.materialize.password_file {
+            Some(file) if file.exists() && !file.is_file() => {
+                unread.push("materialize.password_file")
+            }
+            _ => drop(deployment::connect_options(config)?),
+        }
+        let (skipped, others): (Vec<_>, Vec<_>) = (config.secret_sources.iter())
+            .partition(|(secret, source)| source.command.is_some() || config.is_piped(secret));
+        unread.extend(skipped.iter().map(|(secret, _)| secret.as_str()));
+        if !unread.is_empty() {
+            self.warnings.push(format!(
+                "{name} has unchecked secrets, because `plan` runs no command and reads no pipe: {}",
+                unread.join(", ")
+            ));
+        }
+        if skipped.is_empty() {
+            return offline.sink().map(drop);
+        }
+        Ok(others
+            .iter()
+            .try_for_each(|(secret, _)| config.secret(secret).map(drop))?)
     }
 }

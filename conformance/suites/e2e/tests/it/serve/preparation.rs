@@ -98,9 +98,10 @@ async fn a_sink_that_has_never_started_is_checked_without_creating_its_folder() 
     assert!(is_refused, "{}", checked.output);
 }
 
-/// One case per line: `tenant's settings | sink's settings | verdict | a part of its message`. `G`
-/// grants `HOOK/a`, and `U` sends to it. The verdict `secret` is a refusal of which `plan` only
-/// warns, because its environment can differ from that of `serve`.
+/// The configurations that all four commands judge, one per line: `tenant's settings | sink's settings
+/// | verdict | a part of its message`. `G` grants `HOOK/a`, and `U` sends to that URL. The verdict
+/// `secret` is a refusal of which `plan` only warns, because its environment can differ from that of
+/// `serve`. With the verdict `unchecked`, the sink starts, and `plan` warns that it has skipped a secret.
 const CASES: &str = "\
 G | U | ok |
 grants.http = ['HOOK'] | sink.url = 'HOOK/{{ view }}' | ok |
@@ -125,7 +126,7 @@ G; secrets.key = { env = 'TURBOPUFFER_API_KEY', hosts = ['HOOK/a'], template = '
 G; secrets.key = { env = 'UNSET', hosts = ['HOOK/a'] } | U | secret | UNSET is not set
 G; secrets.key = { file = 'absent', hosts = ['HOOK/a'] } | U | secret | absent
 G; materialize.password_env = 'UNSET' | U | secret | UNSET is not set
-G; secrets.key.command = ['echo', 'c2lnbmluZy1rZXktb2YtdGhlLXRlc3QtMDEy']; SIGNING | U | ok |
+G; secrets.key.command = ['echo', 'c2lnbmluZy1rZXktb2YtdGhlLXRlc3QtMDEy']; SIGNING | U | unchecked |
 G; secrets.key.command = ['echo', 'c2lnbmluZy1rZXktb2YtdGhlLXRlc3QtMDEy']; SIGNING | sink.url = 'HOOK/b' | error | may only reach
 G; materialize.url = 'postgres://127.0.0.1:1/a?sslmode=bogus' | U | error | sslmode
 G; sessions = 1 | U | error | needs 2 connections
@@ -210,7 +211,10 @@ async fn check_plan_and_deploy_reach_the_verdict_of_serve() {
                 .filter(|line| line.contains(&name) || line.contains(&format!("{tenant}.toml")));
             let lines = Vec::from_iter(lines);
             let has = |start: &str| lines.iter().any(|line| line.starts_with(start));
-            let expected = (verdict == "error", matches!(verdict, "warning" | "secret"));
+            let expected = (
+                verdict == "error",
+                matches!(verdict, "warning" | "secret" | "unchecked"),
+            );
             require(
                 "plan",
                 plan.code == Some(1) && (has("! "), has("warning: ")) == expected,
@@ -254,7 +258,15 @@ async fn a_plan_finds_a_typo_in_a_grant_without_running_a_command() {
     let secret = "secrets.key = { command = ['touch', 'ran'], hosts = ['HOOK/alpha'] }";
     let grants = format!("grants.http = ['HOOK/alpha']; {secret}");
     site.add("acme", &grants, "sink.url = 'HOOK/alpha'");
-    site.run("plan --config-dir live").await.assert_clean();
+    let unchecked = "warning: acme/s has unchecked secrets, because `plan` runs no command and reads no pipe: key";
+    let planned = site.run("plan --config-dir live").await;
+    planned.assert(0, &[unchecked]);
+    assert!(!planned.says("cannot start"), "{}", planned.output);
+    // The command does not keep the tenant's other secrets from being read.
+    let unset = format!("{grants}; secrets.other = {{ env = 'UNSET', hosts = ['HOOK/alpha'] }}");
+    site.add("acme", &unset, "sink.url = 'HOOK/alpha'");
+    let planned = site.run("plan --config-dir live").await;
+    planned.assert(0, &[unchecked, "UNSET is not set"]);
     fs::rename(site.world.file("live"), site.world.file("old")).unwrap();
 
     let plan = "plan --config-dir old --from live --out plan.json";
