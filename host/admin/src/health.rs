@@ -252,7 +252,7 @@ impl Evidence {
     /// Returns the words that precede an error in the summary of a reason.
     fn introduction(&self, reason: Reason) -> &'static str {
         match reason {
-            Reason::Retrying => "retrying after an error: ",
+            Reason::Retrying => "the last attempt failed: ",
             Reason::Lagging if self.is_error_current => "waiting after an error: ",
             Reason::Unreadable if self.error.is_some() => "its checkpoint cannot be checked: ",
             Reason::Warning(Warning::ChangeRefused) => {

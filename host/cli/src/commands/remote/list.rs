@@ -69,8 +69,7 @@ fn notes(report: &WorkerReport, health: &Health, audience: &Audience) -> Vec<Str
     let reason =
         Some(&health.reason).filter(|_| health.state != "running" || report.evidence.is_throttled);
     for problem in reason.into_iter().chain(&health.warnings) {
-        let line = format!("{}: {}", problem.code, problem.summary);
-        notes.push(line.replacen("retrying: retrying", "retrying", 1));
+        notes.push(format!("{}: {}", problem.code, problem.summary));
         notes.extend(problem.details.iter().cloned());
         let is_cause = matches!(
             &*problem.code,
@@ -183,6 +182,24 @@ mod tests {
             table(&[(sink, "behind", Vec::new())]),
             "SINK    STATE         BEHIND     COMMITTED  HISTORY\n\
              acme/a  behind             -             0        -\n"
+        );
+    }
+
+    #[test]
+    fn the_reason_for_a_retry_does_not_repeat_its_code() {
+        let mut sink = Status::of(&Record::new("acme/a".parse().unwrap(), "i".into(), false));
+        (sink.state, sink.failures) = ("running".into(), 1);
+        sink.last_error = Some(mz_sink_admin::Failure {
+            code: "sink-retryable".into(),
+            text: "the server is busy".into(),
+            ago_ms: 1,
+        });
+        let report = WorkerReport::try_from(serde_json::json!(sink)).unwrap();
+        let (evidence, audience) = (&report.evidence, Audience::default());
+        let health = evidence.health(&evidence.verdict(), &audience);
+        assert_eq!(
+            notes(&report, &health, &audience)[0],
+            "retrying: the last attempt failed: the server is busy"
         );
     }
 
