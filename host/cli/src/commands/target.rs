@@ -5,6 +5,7 @@ mod execute;
 use std::io::{IsTerminal, stderr, stdin, stdout};
 use std::path::Path;
 
+use mz_sink_runtime::last_run::LastRun;
 use mz_sink_runtime::{ComponentPlace, Config, Failure};
 use mz_sink_supervisor::executor::Executor;
 use mz_sink_supervisor::locate::LocatedSink;
@@ -62,6 +63,8 @@ struct LocalSink {
     sink_id: String,
     /// The names that a server would have for it, the most likely first.
     names: Vec<String>,
+    /// Whether the sink has run on this machine, so that a query probably means it.
+    has_run: bool,
 }
 
 impl LocalSink {
@@ -79,11 +82,12 @@ impl LocalSink {
             description: format!("the sink {sink_id} on this machine, {origin}"),
             sink_id,
             names,
+            has_run: LastRun::of(config).is_some(),
         }
     }
 
     /// The sink of the same name at MZ_WASM_SINK_URL, unless it is this one.
-    fn namesake(&self, server: &ProcessArguments) -> Option<ServedSink> {
+    fn namesake(&self, server: &ProcessArguments, intent: Intent) -> Option<ServedSink> {
         if !server.is_given() {
             return None;
         }
@@ -96,9 +100,11 @@ impl LocalSink {
                 "`mz-wasm-sink sinks` lists the sinks there: pass a name and --server URL".into()
             }
         };
-        tell(&format!(
-            "warning: this command does not use MZ_WASM_SINK_URL; {warning}"
-        ));
+        if !(intent.is_query && self.has_run) {
+            tell(&format!(
+                "warning: this command does not use MZ_WASM_SINK_URL; {warning}"
+            ));
+        }
         None
     }
 
@@ -108,7 +114,7 @@ impl LocalSink {
         server: &ProcessArguments,
         intent: Intent,
     ) -> Result<Option<ServedSink>, Failure> {
-        let Some(served) = self.namesake(server) else {
+        let Some(served) = self.namesake(server, intent) else {
             return Ok(None);
         };
         let remote = served.describe();
@@ -160,7 +166,7 @@ pub fn choose_namesake(
 /// Says which sink a command that only runs locally acts on. Must not be called inside a runtime.
 pub fn announce_local(component: &ComponentPlace, config: &Config, intent: Intent) {
     let local = LocalSink::new(Some(component), config);
-    if let Some(served) = local.namesake(&ProcessArguments::from_environment()) {
+    if let Some(served) = local.namesake(&ProcessArguments::from_environment(), intent) {
         tell(&format!(
             "warning: this command does not act on {}; only that server's operator can run `{}` for it",
             served.describe(),
@@ -212,6 +218,7 @@ impl Target {
             description: sink.describe(),
             sink_id: sink.status()?.sink_id,
             names: vec![name.to_owned()],
+            has_run: true,
         };
         let chosen = local.disambiguate(server, intent)?;
         Ok(Self::remote(chosen.unwrap_or(sink), intent))

@@ -331,8 +331,14 @@ async fn status_of_a_deployed_project_points_to_the_server() {
         ),
         ("sinks", "acme/orders"),
         (&format!("status orders --server {url}"), "last commit"),
+        ("run --once", "caught up"),
     ] {
         let ended = site.start_with(line, &variables).end(PATIENCE).await;
         ended.unwrap().assert(0, &[says]);
     }
+    // The local answer no longer misleads once the sink has run here.
+    let status = site.start_with("status", &variables).end(PATIENCE).await;
+    let status = status.unwrap();
+    status.assert(0, &["caught up"]);
+    assert!(!status.says("MZ_WASM_SINK_URL"), "{}", status.output);
 }
