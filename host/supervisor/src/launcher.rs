@@ -5,8 +5,10 @@ use std::time::{Duration, Instant};
 
 use mz_sink_admin::Record;
 use mz_sink_config::tenants::{SinkName, TenantSink};
+use mz_sink_message::Message;
 use mz_sink_runtime::deployment::{LoadedComponent, load_component};
-use mz_sink_runtime::{Failure, UpstreamSlot, Worker, WorkerContext, fetch, preparation};
+use mz_sink_runtime::preparation::{self, Level};
+use mz_sink_runtime::{Failure, UpstreamSlot, Worker, WorkerContext, fetch};
 use mz_sink_sandbox::Engine;
 use mz_sink_scheduler::Permit;
 use tokio::runtime::Handle;
@@ -41,8 +43,8 @@ impl Launcher {
         }
     }
 
-    /// Prepares a worker on a blocking thread. With `standby`, the worker takes over only after the
-    /// active process has not committed for that long.
+    /// Prepares a worker on a blocking thread, and returns it with the warnings about its grants. With
+    /// `standby`, the worker takes over only after the active process has not committed for that long.
     ///
     /// # Errors
     /// Returns an error if the component, the configuration or a secret cannot be used, or if the
@@ -52,7 +54,7 @@ impl Launcher {
         sink: Arc<TenantSink>,
         loaded: Option<LoadedComponent>,
         standby: Option<Duration>,
-    ) -> Result<Box<Worker>, Failure> {
+    ) -> Result<(Box<Worker>, Vec<Message>), Failure> {
         // Check the grants only for a newly loaded component. A version that has already run may
         // restart after a grant is revoked, and runs until one of its requests is denied.
         let is_new = loaded.is_none();
@@ -86,14 +88,10 @@ impl Launcher {
             let worker = Worker::prepare(&sink.component, sink.config.clone(), context);
             let mut worker = Handle::current().block_on(worker)?;
             worker.set_sessions(sessions);
-            let mut findings =
-                preparation::findings(worker.deployment(), preparation::Level::Warning);
+            let mut findings = preparation::findings(worker.deployment(), Level::Warning);
             // The worker has accepted the rest of its configuration, and logs its warnings.
             findings.retain(|it| it.check == "sessions" || is_new && it.check == "grants");
-            for warning in preparation::verdict(findings)? {
-                tracing::warn!(message = warning.logged(), sink_id = %sink.config.sink_id);
-            }
-            Ok(Box::new(worker))
+            Ok((Box::new(worker), preparation::verdict(findings)?))
         })
         .await
     }

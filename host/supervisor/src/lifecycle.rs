@@ -238,10 +238,14 @@ impl SinkSupervisor {
         sink: &Arc<TenantSink>,
         loaded: Option<LoadedComponent>,
     ) -> Option<Prepared> {
-        tokio::select! {
-            ready = self.launcher.launch(sink.clone(), loaded, self.standby) => Some(ready),
-            () = self.desired.superseded() => None,
+        let launched = tokio::select! {
+            launched = self.launcher.launch(sink.clone(), loaded, self.standby) => launched,
+            () = self.desired.superseded() => return None,
+        };
+        for warning in launched.iter().flat_map(|(_, warnings)| warnings) {
+            tracing::warn!(message = warning.logged(), sink_id = %sink.config.sink_id);
         }
+        Some(launched.map(|(worker, _)| worker))
     }
 
     /// Runs a worker until it exits or its successor is ready.

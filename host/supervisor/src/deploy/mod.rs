@@ -23,7 +23,8 @@ use mz_sink_config::ComponentPlace;
 use mz_sink_config::tenants::{Listing, Proposal, SinkName, TenantSink};
 use mz_sink_message::{Audience, Form, Message};
 use mz_sink_runtime::escape::one_line;
-use mz_sink_runtime::{Builtin, last_failure, preparation};
+use mz_sink_runtime::preparation::{self, Level};
+use mz_sink_runtime::{Builtin, last_failure};
 
 use crate::directory::read_directory;
 use crate::env;
@@ -230,8 +231,7 @@ impl Deployer {
         let audience = Audience::of_named(Form::Tenant, &name.to_string());
         let text = |message: &Message| self.relative(message.text(&audience));
         let worker = launcher.launch(sink.clone(), None, None).await;
-        let findings = worker
-            .map(|worker| preparation::findings(worker.deployment(), preparation::Level::Error));
+        let findings = worker.map(|(it, _)| preparation::findings(it.deployment(), Level::Error));
         let warnings = (findings.and_then(preparation::verdict))
             .map_err(|failure| Problem::bad_request(failure.code(), text(failure.message())))?;
         let warning = |message| format!(". Warning: {}", text(message));

@@ -308,6 +308,25 @@ async fn a_component_that_declares_no_target_gets_warnings() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_deployment_logs_a_warning_about_its_grants_once() {
+    let site = Site::new().await;
+    let grants = "grants.http = [{ url = 'HOOK/a', methods = ['POST'] }]";
+    site.add(
+        "acme",
+        grants,
+        "sink.url = 'HOOK/a'; sink.delete.method = 'DELETE'",
+    );
+    let [listed, upload] = ["live/sinks/acme/s.toml", "s.toml"].map(|name| site.world.file(name));
+    fs::rename(listed, upload).unwrap();
+    let (mut host, url) = site.serve().await;
+    let deploy = format!("deploy s.toml --name acme/s --server {url}");
+    site.run(&deploy).await.assert(0, &["Warning: sink.delete"]);
+    host.until_logged("action completed").await;
+    let log = host.output();
+    assert_eq!(log.matches("DELETE to").count(), 1, "{log}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn status_of_a_deployed_project_points_to_the_server() {
     let site = Site::new().await;
     site.add("acme", "grants.http = ['HOOK']", "sink.url = 'HOOK/a'");
