@@ -44,6 +44,10 @@ fn value_digest(value: &Value) -> String {
     digest(&value.to_string().replace('"', ""))[..16].into()
 }
 
+fn differs(index: &Described, name: &str, wanted: &Value) -> bool {
+    value_digest(wanted) != value_digest(index.setting(name))
+}
+
 impl Record {
     pub(crate) fn new(settings: &Settings, is_complete: bool) -> Self {
         let entry = |(name, value): (&String, _)| (name.clone(), value_digest(value));
@@ -52,6 +56,14 @@ impl Record {
             configured: BTreeSet::new(),
             is_complete,
         }
+    }
+
+    /// Adds the settings whose recorded values are those in `given` to the configured ones.
+    fn with_configured(mut self, given: &Settings) -> Self {
+        let mut configured = settings::configured(given);
+        configured.retain(|name, value| self.has(name, value));
+        self.configured.extend(configured.keys().cloned());
+        self
     }
 
     /// Whether `value` is the recorded one. Null stands for a setting that is not set.
@@ -74,6 +86,7 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
                 let mut configured = settings::configured(&self.config.settings);
                 configured.retain(|name, _| index.settings.contains_key(name));
                 Record::new(initial.unwrap_or(&configured), initial.is_some())
+                    .with_configured(&self.config.settings)
             });
             (index, record)
         }))
@@ -81,9 +94,10 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
 
     /// Stores the record of an index, if it has changed.
     pub(crate) fn store_record(&self, index: &Described, mut record: Record) -> Result<(), Error> {
-        let mut configured = settings::configured(&self.config.settings);
-        configured.retain(|name, value| record.has(name, value));
-        record.configured.extend(configured.keys().cloned());
+        // A setting that was changed in the index is not reset, and counts as new if it is added again.
+        (record.configured)
+            .retain(|name| record.digests.get(name) == Some(&value_digest(index.setting(name))));
+        let record = record.with_configured(&self.config.settings);
         // The server replaces all of `_meta`.
         let mut meta = index.meta.as_object().cloned().unwrap_or_default();
         if meta.insert(RECORD.into(), json!(record)) != Some(json!(record)) {
@@ -111,8 +125,9 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
         };
         let can_reset = || may_list() && self.client.templates(&index.name).is_empty();
         wanted.into_iter().partition(|(name, value)| {
-            let is_dynamic = !has_prefix(name, STATIC);
-            is_dynamic && !record.has(name, value) && (!value.is_null() || can_reset())
+            let is_new = !record.configured.contains(name) && differs(index, name, value);
+            let is_edit = is_new || !record.has(name, value);
+            is_edit && !has_prefix(name, STATIC) && (!value.is_null() || can_reset())
         })
     }
 
@@ -165,8 +180,7 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
     /// The warnings of `check` about the differences between an index and the configuration.
     pub(crate) fn check_settings(&self, index: &Described, record: &Record) -> Vec<String> {
         let (edits, others) = self.edits(index, record);
-        let differs =
-            |name: &&String| value_digest(&others[*name]) != value_digest(index.setting(name));
+        let differs = |name: &&String| differs(index, name, &others[*name]);
         let is_unknown = |name: &&String| {
             let is_wanted = edits.contains_key(*name) || others.contains_key(*name);
             !record.is_complete && !is_wanted && has_prefix(name, TUNING)

@@ -153,6 +153,23 @@ fn a_change_of_the_index_itself_is_not_undone() {
 }
 
 #[test]
+fn a_new_setting_is_applied_even_if_the_index_started_with_its_value() {
+    let (search, settings) = (Search::start(), json!({ "number_of_replicas": 1 }));
+    snapshot(&search, &json!({}));
+    // The second round adds the setting again, after it was removed.
+    for _ in 0..2 {
+        change_active(&search, "_settings", json!({ "number_of_replicas": 3 }));
+        restart(&search, &json!({}));
+        assert_eq!(setting(&search, "docs", "number_of_replicas"), "3");
+        let announced = check_with(&search, config(&settings)).unwrap();
+        assert!(announced.contains("a worker applies"), "{announced}");
+        let logged = restart(&search, &settings);
+        assert!(!logged.contains("differs"), "{logged}");
+        assert_eq!(setting(&search, "docs", "number_of_replicas"), "1");
+    }
+}
+
+#[test]
 fn a_removed_setting_gets_the_value_of_a_template_with_a_snapshot() {
     let search = Search::emulated();
     put_template(
