@@ -21,7 +21,7 @@ use crate::sink::OpenSearch;
 /// The move of one added alias to the active index.
 pub(crate) struct AliasMove {
     actions: Vec<Value>,
-    /// What is logged if the server refuses the move.
+    /// The warning to log if the server refuses the move.
     warning: String,
 }
 

@@ -18,7 +18,7 @@ pub struct Net {
     passed_ms: Rc<Cell<u64>>,
     /// What the sink has logged.
     pub logged: Rc<RefCell<Vec<String>>>,
-    /// What the sink has passed to the host for `status --failure`, which is never logged.
+    /// The last text that the sink has passed to the host for `status --failure`. The host never logs it.
     pub trace: Rc<RefCell<String>>,
     /// The size of the bodies of the sink's requests and of their responses.
     pub transferred_bytes: Rc<Cell<usize>>,

@@ -104,7 +104,7 @@ pub enum OtherComponent {
 pub struct Traits {
     pub is_keyed: bool,
     pub stores_null_keys: bool,
-    /// It is an archive, so a replay keeps the dead letter of a row that has left the view.
+    /// Whether the target is an archive, so that a replay keeps the dead letter of a row that has left the view.
     pub keeps_deleted_rows: bool,
     /// The rows are those of a consumer, and `verify` cannot read them.
     pub sends_events: bool,
