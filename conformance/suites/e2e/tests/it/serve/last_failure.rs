@@ -5,7 +5,7 @@ use kv_sim::{Fault, FaultRule};
 use materialize_sim::Failure;
 use serde_json::Value;
 
-use super::deploy::{DEPLOY, Fixture, Prints, RECOVERY, STATUS};
+use super::fixture::{DEPLOY, Fixture, Prints, RECOVERY, STATUS};
 use crate::admin::{TOKEN, address, client};
 
 const RESPONSE: &str = "ordered by a fault rule";

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use e2e::{Directory, Host, PATIENCE};
 
-use super::deploy::{DEPLOY, Fixture, STATUS};
+use super::fixture::{DEPLOY, Fixture, STATUS};
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the test components"]

@@ -3,6 +3,7 @@
 
 mod budget;
 mod deploy;
+mod fixture;
 mod hostile_files;
 mod last_failure;
 mod limits;
@@ -10,6 +11,7 @@ mod plan;
 mod preparation;
 mod queries;
 mod recovery;
+mod rollback;
 mod standby;
 
 use std::fs;

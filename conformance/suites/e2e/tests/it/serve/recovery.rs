@@ -3,7 +3,7 @@
 use e2e::{Host, PATIENCE};
 use serde_json::json;
 
-use super::deploy::{DEPLOY, Fixture, Prints, RECOVERY, STATUS};
+use super::fixture::{DEPLOY, Fixture, Prints, RECOVERY, STATUS};
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the test components"]
