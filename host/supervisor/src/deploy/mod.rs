@@ -197,8 +197,8 @@ impl Deployer {
             return Ok((outcome::describe(&self.fleet, name, &sink), warnings));
         };
         // A removed sink of this name has left state, and `resnapshot` needs a sink to act on.
-        if cause.advises_snapshot() && previous.is_none() {
-            return Err(cause.stopped().into_error(name));
+        if outcome::advises_snapshot(&cause) && previous.is_none() {
+            return Err(outcome::response(&outcome::kept(cause), name));
         }
         let undone = if is_rollback {
             "the current version was kept"
@@ -221,7 +221,8 @@ impl Deployer {
         } else if !is_unchanged {
             outcome::replaced(&self.fleet, name, &sink).await;
         }
-        Err(cause.rolled_back(undone, is_rollback).into_error(name))
+        let error = outcome::rolled_back(&cause, undone, is_rollback);
+        Err(outcome::response(&error, name))
     }
 
     /// Prepares a worker within the tenant's share, and returns the warnings.

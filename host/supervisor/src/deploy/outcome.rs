@@ -7,7 +7,8 @@ use mz_sink_admin::recovery::ActionError;
 use mz_sink_admin::{Fleet, Name, Problem, Record, Status};
 use mz_sink_config::tenants::TenantSink;
 use mz_sink_health::Activity;
-use mz_sink_message::{Audience, Form, Message, Part, command};
+use mz_sink_message::{Audience, Form, Part, command};
+use mz_sink_runtime::Failure;
 use mz_sink_runtime::escape::one_line;
 use tokio::time::{Instant, sleep};
 
@@ -15,82 +16,59 @@ use crate::lifecycle::{PROBATION, PROBATION_RETRIES};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Why a version has not started.
-#[derive(Debug, PartialEq, Eq)]
-pub(super) struct StartError {
-    code: String,
-    message: Message,
+/// Whether the remedy of a failed start is a snapshot.
+pub(super) fn advises_snapshot(cause: &Failure) -> bool {
+    let mut parts = cause.message().parts();
+    parts.any(|part| matches!(part, Part::Command { name, .. } if *name == "resnapshot"))
 }
 
-impl StartError {
-    fn new(code: &str, message: Message) -> Self {
-        Self {
-            code: code.into(),
-            message,
-        }
-    }
+/// The error of a first deployment that stays, because it needs a snapshot.
+pub(super) fn kept(cause: Failure) -> Failure {
+    let summary = "the sink was deployed, but has stopped: ";
+    let problem = cause.map_message(|message| message.without_remedy().below(summary));
+    problem.advise_with(
+        "To start it with a snapshot, run {} (which needs the operator or a recovery token), or \
+         else run {}",
+        ["resnapshot", "remove"].map(command),
+    )
+}
 
-    pub(super) fn advises_snapshot(&self) -> bool {
-        self.message
-            .parts()
-            .any(|part| matches!(part, Part::Command { name, .. } if *name == "resnapshot"))
-    }
-
-    /// The error of a first deployment that stays, because it needs a snapshot.
-    pub(super) fn stopped(self) -> Self {
-        let problem = self
-            .message
-            .without_remedy()
-            .below("the sink was deployed, but has stopped: ");
-        let message = problem.advise_with(
-            "To start it with a snapshot, run {} (which needs the operator or a recovery token), or \
-             else run {}",
-            ["resnapshot", "remove"].map(command),
-        );
-        Self { message, ..self }
-    }
-
-    /// The error of the deployment, after `undone` has happened to the sink.
-    pub(super) fn rolled_back(self, undone: &str, is_rollback: bool) -> Self {
-        let code = format!(" ({})", self.code);
-        let message = if self.advises_snapshot() {
-            // After the rollback, that remedy would take a snapshot of the previous version.
-            let problem = self.message.without_remedy().append(code);
-            if is_rollback {
-                problem.advise_with(
-                    "To roll back with a snapshot, run {}, {}, {} (which needs the operator or a \
-                     recovery token) and {}",
-                    ["pause", "rollback", "resnapshot", "resume"].map(command),
-                )
-            } else {
-                problem.advise_with(
-                    "To keep such a change, run {}, deploy again, and run {} (which needs the \
-                     operator or a recovery token) and {}",
-                    ["pause", "resnapshot", "resume"].map(command),
-                )
-            }
+/// The error of a deployment, after `undone` has happened to the sink.
+pub(super) fn rolled_back(cause: &Failure, undone: &str, is_rollback: bool) -> Failure {
+    let (message, code) = (cause.message().clone(), format!(" ({})", cause.code()));
+    let message = if advises_snapshot(cause) {
+        // After the rollback, that remedy would take a snapshot of the previous version.
+        let problem = message.without_remedy().append(code);
+        if is_rollback {
+            problem.advise_with(
+                "To roll back with a snapshot, run {}, {}, {} (which needs the operator or a \
+                 recovery token) and {}",
+                ["pause", "rollback", "resnapshot", "resume"].map(command),
+            )
         } else {
-            self.message.append(code)
-        };
-        let summary = format!("the sink failed to start, so {undone}: ");
-        StartError::new("rolled-back", message.below(summary))
-    }
+            problem.advise_with(
+                "To keep such a change, run {}, deploy again, and run {} (which needs the \
+                 operator or a recovery token) and {}",
+                ["pause", "resnapshot", "resume"].map(command),
+            )
+        }
+    } else {
+        message.append(code)
+    };
+    let summary = format!("the sink failed to start, so {undone}: ");
+    Failure::failed_with("rolled-back", message.below(summary))
+}
 
-    /// The response, worded for the tenant of the sink `name`.
-    pub(super) fn into_error(self, name: &Name) -> ActionError {
-        let audience = Audience::of_named(Form::Tenant, &name.to_string());
-        let problem = Problem::conflict(&self.code, one_line(&self.message.text(&audience)));
-        ActionError::new(problem, self.message.with_settings_for(&audience))
-    }
+/// The response, worded for the tenant of the sink `name`.
+pub(super) fn response(error: &Failure, name: &Name) -> ActionError {
+    let audience = Audience::of_named(Form::Tenant, &name.to_string());
+    let problem = Problem::conflict(error.code(), one_line(&error.message().text(&audience)));
+    ActionError::new(problem, error.message().with_settings_for(&audience))
 }
 
 /// Succeeds at the first commit of `sink`, or if it has claimed its checkpoint and had no error by the
 /// deadline, as in a large snapshot.
-pub(super) async fn started(
-    fleet: &Fleet,
-    name: &Name,
-    sink: &TenantSink,
-) -> Result<(), StartError> {
+pub(super) async fn started(fleet: &Fleet, name: &Name, sink: &TenantSink) -> Result<(), Failure> {
     if !sink.enabled {
         return Ok(());
     }
@@ -108,20 +86,20 @@ pub(super) async fn started(
                 "it did not start within {patience:?}: a server is not responding, or other sinks \
                  have exhausted the `sinks` or `sessions` limit"
             );
-            return Err(StartError::new("no-commit", Message::new(text)));
+            return Err(Failure::failed("no-commit", text));
         }
         sleep(POLL_INTERVAL).await;
     }
 }
 
-fn judge(record: &Record, content: u64, is_late: bool) -> Option<Result<(), StartError>> {
+fn judge(record: &Record, content: u64, is_late: bool) -> Option<Result<(), Failure>> {
     let (rollout, progress) = (record.rollout(), record.progress.snapshot());
     let started = rollout.started.filter(|started| started.content == content);
     if started.is_some_and(|started| progress.batches > started.commits) {
         return Some(Ok(()));
     }
     if let Some((_, problem)) = rollout.failed.filter(|(failed, _)| *failed == content) {
-        return Some(Err(StartError::new(&problem.code, rollout.failure)));
+        return Some(Err(Failure::failed_with(&problem.code, rollout.failure)));
     }
     if record.wish().is_paused {
         // Otherwise a `resume` right after this deployment could start the previous version.
@@ -131,8 +109,7 @@ fn judge(record: &Record, content: u64, is_late: bool) -> Option<Result<(), Star
     let retries = progress.retries.saturating_sub(started.retries);
     if retries >= PROBATION_RETRIES || is_late && retries > 0 {
         let (error, message) = record.progress.last_message()?;
-
-        return Some(Err(StartError::new(&error.code, message)));
+        return Some(Err(Failure::failed_with(&error.code, message)));
     }
     let has_claimed = progress.epoch != started.epoch;
     (is_late && has_claimed || progress.seen.activity == Activity::StandingBy).then_some(Ok(()))
@@ -182,20 +159,20 @@ pub(super) async fn stopped(fleet: &Fleet, name: &Name, reload: &tokio::sync::No
 
 #[cfg(test)]
 mod tests {
+    use mz_sink_message::Message;
+
     use super::*;
 
     #[test]
     fn a_worker_that_never_reaches_its_target_has_not_started() {
         let record = Record::new("acme/a".parse().expect("a name"), "acme.a".into(), false);
         record.rollout_started(1);
-        assert_eq!(judge(&record, 1, true), None);
+        assert!(judge(&record, 1, true).is_none());
         record.rollout_failed(2, "other", "of another configuration");
-        assert_eq!(judge(&record, 1, true), None);
+        assert!(judge(&record, 1, true).is_none());
         record.rollout_failed(1, "own", "of this one");
-        assert_eq!(
-            judge(&record, 1, false),
-            Some(Err(StartError::new("own", Message::new("of this one"))))
-        );
+        let error = judge(&record, 1, false).unwrap().unwrap_err();
+        assert_eq!((error.code(), error.text()), ("own", "of this one"));
     }
 
     #[test]
@@ -204,10 +181,7 @@ mod tests {
         let message = Message::new("it changed").advise_with("run {}", [command("resnapshot")]);
         record.rollout_failed_with(1, "own", "any text", message);
         let error = judge(&record, 1, false).unwrap().unwrap_err();
-        let text = error
-            .rolled_back("it was removed", false)
-            .message
-            .to_string();
+        let text = rolled_back(&error, "it was removed", false).to_string();
         assert!(
             text.contains(": it changed (own). To keep such a change"),
             "{text}"
