@@ -13,17 +13,10 @@ use serde_json::{Value, json};
 
 use crate::names::sink_name;
 
-struct Entry {
-    name: Name,
-    /// The digest of the tenant's file at the deployment.
-    grants: u64,
-    failure: LastFailure,
-}
-
 #[derive(Default)]
 struct State {
-    /// The last failure of each tenant.
-    entries: BTreeMap<String, Entry>,
+    /// The last failure of each tenant, with the name of its sink.
+    entries: BTreeMap<String, (Name, LastFailure)>,
     /// The digests of the tenants' current files.
     grants: BTreeMap<String, Option<u64>>,
 }
@@ -39,34 +32,29 @@ impl UndeployedFailures {
     /// Keeps a failure, unless the grants have changed since `listing`, with which the sink ran.
     pub(super) fn insert(&self, name: &Name, listing: &Listing, failure: LastFailure) {
         let mut state = self.state();
-        if let Some(&Some(grants)) = listing.grants().get(&name.tenant)
-            && state.grants.get(&name.tenant) == Some(&Some(grants))
-        {
-            let entry = Entry {
-                name: name.clone(),
-                grants,
-                failure,
-            };
+        let grants = listing.grants().remove(&name.tenant).flatten();
+        if grants.is_some() && state.grants.get(&name.tenant) == Some(&grants) {
+            let entry = (name.clone(), failure);
             state.entries.insert(name.tenant.clone(), entry);
         }
     }
 
     pub(super) fn update(&self, listing: &Listing) {
         let state = &mut *self.state();
-        state.grants = listing.grants();
-        state.entries.retain(|tenant, entry| {
-            state.grants.get(tenant) == Some(&Some(entry.grants))
-                && !listing.sinks.contains_key(&sink_name(&entry.name))
+        let before = std::mem::replace(&mut state.grants, listing.grants());
+        state.entries.retain(|tenant, (name, _)| {
+            state.grants.get(tenant) == before.get(tenant)
+                && !listing.sinks.contains_key(&sink_name(name))
         });
     }
 
     pub(super) fn remove(&self, name: &Name) {
-        self.state().entries.retain(|_, entry| entry.name != *name);
+        self.state().entries.retain(|_, (sink, _)| sink != name);
     }
 
     pub(super) fn get(&self, name: &Name) -> Option<Value> {
         let state = self.state();
-        let entry = state.entries.get(&name.tenant)?;
-        (entry.name == *name).then(|| json!(entry.failure))
+        let (sink, failure) = state.entries.get(&name.tenant)?;
+        (sink == name).then(|| json!(failure))
     }
 }
