@@ -103,20 +103,11 @@ impl SinkOperations {
         self.deployer.as_ref().ok_or_else(Problem::no_uploads)
     }
 
-    pub(super) fn get(&self, name: &Name) -> Result<Arc<SinkSpec>, Problem> {
-        let local = self.sinks().get(name).cloned();
-        let elsewhere = || {
-            let sink = self.catalog.as_ref()?.get(&sink_name(name))?;
-            Some(Arc::new(deployed(&sink)))
-        };
-        local.or_else(elsewhere).ok_or_else(unusable)
-    }
-
     /// The version that a command uses: the running one, or with `wants_desired` the one that a snapshot is
     /// for. Either has the tenant's current grants and quotas.
     pub(super) fn admit(&self, name: &Name, wants_desired: bool) -> Result<Arc<SinkSpec>, Problem> {
         let Some(resources) = &self.resources else {
-            return self.get(name);
+            return self.sinks().get(name).cloned().ok_or_else(unusable);
         };
         let name = sink_name(name);
         let elsewhere = || Some(Ok((Arc::new(self.catalog.as_ref()?.get(&name)?), None)));

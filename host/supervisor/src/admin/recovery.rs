@@ -8,7 +8,6 @@ use mz_sink_admin::{Name, Problem, Record};
 use mz_sink_message::setting;
 use mz_sink_runtime::escape::one_line;
 use mz_sink_runtime::{Failure, dead_letters};
-use mz_sink_sandbox::Engine;
 use serde_json::{Value, json};
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
@@ -36,7 +35,7 @@ impl SinkOperations {
             _held = Some(HoldGuard::stop(record).await?);
         }
         if let Command::Discard(_) | Command::Replay { dry_run: false, .. } = command {
-            if !self.has_stored_dead_letters(sink.clone()).await? {
+            if self.execute(sink.clone(), Command::ListDeadLetters).await? == json!([]) {
                 return Ok(json!({ "message": NO_DEAD_LETTERS }));
             }
             // A worker locks its dead-letter file, but not a table.
@@ -68,27 +67,13 @@ impl SinkOperations {
         sink: Arc<SinkSpec>,
         mut command: Command,
     ) -> Result<Value, ActionError> {
-        let engine = self.engine();
+        let engine = self.resources.as_ref().map(|it| it.engine.clone());
         blocking(self, async move || {
             prepare(&sink, &mut command)?;
             let mut executor = Executor::beside_worker(&sink, engine);
             executor.execute(command).await
         })
         .await
-    }
-
-    async fn has_stored_dead_letters(&self, sink: Arc<SinkSpec>) -> Result<bool, ActionError> {
-        let engine = self.engine();
-        blocking(self, async move || {
-            require_dead_letters(&sink)?;
-            let mut executor = Executor::beside_worker(&sink, engine);
-            Ok(!executor.dead_letters().await?.is_empty())
-        })
-        .await
-    }
-
-    fn engine(&self) -> Option<Engine> {
-        Some(self.resources.as_ref()?.engine.clone())
     }
 }
 
@@ -114,8 +99,7 @@ impl Executor {
 }
 
 /// Applies the server's limits, and provides what the sink's worker would have.
-fn prepare(sink: &SinkSpec, command: &mut Command) -> Result<(), Failure> {
-    let config = &sink.config;
+fn prepare(SinkSpec { config, .. }: &SinkSpec, command: &mut Command) -> Result<(), Failure> {
     match command {
         Command::Verify(options) => {
             options.show = options.show.min(MAX_DIFFERENCES);
@@ -123,7 +107,12 @@ fn prepare(sink: &SinkSpec, command: &mut Command) -> Result<(), Failure> {
             options.memory = options.memory.clamp(1 << 20, VERIFY_MEMORY);
         }
         Command::ListDeadLetters | Command::ShowDeadLetter(_) | Command::Discard(_) => {
-            return require_dead_letters(sink);
+            if config.dead_letter_store.is_none() && dead_letters::configured_path(config).is_err()
+            {
+                return Err(Failure::usage("not-kept", "dead letters are not stored")
+                    .advise_with("set {}", [setting("dead_letter.path")]));
+            }
+            return Ok(());
         }
         _ => {}
     }
@@ -134,14 +123,6 @@ fn prepare(sink: &SinkSpec, command: &mut Command) -> Result<(), Failure> {
         .iter()
         .try_for_each(std::fs::create_dir_all);
     created.map_err(|error| Failure::failed("spill", error))
-}
-
-fn require_dead_letters(SinkSpec { config, .. }: &SinkSpec) -> Result<(), Failure> {
-    if config.dead_letter_store.is_none() && dead_letters::configured_path(config).is_err() {
-        return Err(Failure::usage("not-kept", "dead letters are not stored")
-            .advise_with("set {}", [setting("dead_letter.path")]));
-    }
-    Ok(())
 }
 
 /// Runs work on a blocking thread. It is cancelled at shutdown, and when the future is dropped.
