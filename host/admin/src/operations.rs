@@ -48,10 +48,14 @@ pub trait Operations: Send + Sync + 'static {
     fn pause(&self, sink: &Record, is_paused: bool) -> Result<bool, Problem>;
 
     /// Asks for a new snapshot of some views, or of all if none is named.
-    fn resnapshot(&self, name: Name, views: Vec<String>) -> Work<'_>;
+    fn resnapshot(&self, _name: Name, _views: Vec<String>) -> Work<'_> {
+        unsupported()
+    }
 
     /// The dead letters of a sink.
-    fn dead_letters(&self, name: Name) -> Work<'_, Vec<DeadLetter>>;
+    fn dead_letters(&self, _name: Name) -> Work<'_, Vec<DeadLetter>> {
+        unsupported()
+    }
 
     /// Whether a sink has dead letters that were neither replayed nor discarded. May block. If they
     /// have not been counted, whether this process has rejected a row.
@@ -63,10 +67,14 @@ pub trait Operations: Send + Sync + 'static {
     }
 
     /// Writes the rows of dead letters to the target; of all if none is named.
-    fn replay(&self, name: Name, ids: Vec<String>) -> Work<'_>;
+    fn replay(&self, _name: Name, _ids: Vec<String>) -> Work<'_> {
+        unsupported()
+    }
 
     /// Gives up the rows of dead letters; of all if none is named.
-    fn discard(&self, name: Name, ids: Vec<String>) -> Work<'_>;
+    fn discard(&self, _name: Name, _ids: Vec<String>) -> Work<'_> {
+        unsupported()
+    }
 
     /// Runs a recovery command. Commands that only read may overlap with others for the same sink.
     #[doc(hidden)]
@@ -123,7 +131,12 @@ pub trait Operations: Send + Sync + 'static {
     }
 }
 
-/// Runs a command with the required methods of [`Operations`], which cover only some commands.
+fn unsupported<T>() -> Work<'static, T> {
+    let text = "this process does not support the command; run it locally";
+    Box::pin(async move { Err(Problem::conflict("unsupported", text)) })
+}
+
+/// Runs a command with the shown methods of [`Operations`], which cover only some commands.
 async fn run_basic(
     operations: &(impl Operations + ?Sized),
     name: Name,
@@ -138,10 +151,7 @@ async fn run_basic(
         Command::Discard(ids) => operations.discard(name, ids),
         Command::Resnapshot(views) => operations.resnapshot(name, views),
         Command::AcceptEnvironment => operations.resnapshot(name, Vec::new()),
-        _ => {
-            let text = "this process does not support the command; run it locally";
-            return Err(Problem::conflict("unsupported", text).into());
-        }
+        _ => unsupported(),
     };
     Ok(json!({ "message": message.await? }))
 }

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use mz_sink_admin::recovery::{Command, CommandResult};
-use mz_sink_admin::{DeadLetter, Fleet, Name, Operations, Problem, Record, Upload, Work};
+use mz_sink_admin::{Fleet, Name, Operations, Problem, Record, Upload, Work};
 use mz_sink_config::tenants::TenantSink;
 use mz_sink_config::{ComponentPlace, Config};
 use mz_sink_runtime::deployment::{Accounting, LoadedComponent};
@@ -132,14 +132,6 @@ impl SinkOperations {
             Arc::make_mut(sink).loaded = Some(loaded);
         }
     }
-
-    /// Runs a command whose result is a message.
-    fn message(&self, name: Name, command: Command) -> Work<'_> {
-        Box::pin(async move {
-            let done = self.run(name, command).await.map_err(|it| it.problem)?;
-            Ok(done["message"].as_str().unwrap_or_default().to_owned())
-        })
-    }
 }
 
 fn unusable() -> Problem {
@@ -210,27 +202,6 @@ impl Operations for SinkOperations {
     fn runs_elsewhere(&self, name: &Name) -> bool {
         let catalog = self.catalog.as_ref();
         catalog.is_some_and(|catalog| catalog.contains(&sink_name(name)))
-    }
-
-    fn resnapshot(&self, name: Name, views: Vec<String>) -> Work<'_> {
-        self.message(name, Command::Resnapshot(views))
-    }
-
-    fn dead_letters(&self, name: Name) -> Work<'_, Vec<DeadLetter>> {
-        Box::pin(async move {
-            let listed = self.run(name, Command::ListDeadLetters).await;
-            serde_json::from_value(listed.map_err(|it| it.problem)?)
-                .map_err(|error| Problem::failed("dead-letter", error))
-        })
-    }
-
-    fn replay(&self, name: Name, ids: Vec<String>) -> Work<'_> {
-        let dry_run = false;
-        self.message(name, Command::Replay { ids, dry_run })
-    }
-
-    fn discard(&self, name: Name, ids: Vec<String>) -> Work<'_> {
-        self.message(name, Command::Discard(ids))
     }
 }
 
