@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use mz_sink_admin::{Access, Fleet, Listening, Name, RecentLog, Record};
+use mz_sink_admin::{Fleet, Name, RecentLog, Record};
 use mz_sink_config::{ComponentPlace, Config};
 use mz_sink_health::Activity;
 use mz_sink_message::{Message, command};
@@ -11,7 +11,7 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 
 use crate::admin::{self, SinkOperations, SinkSpec};
-use crate::monitor::Monitor;
+use crate::admin_server::AdminServer;
 
 /// The tenant of the one sink.
 pub(crate) const TENANT: &str = "run";
@@ -55,8 +55,8 @@ pub async fn run_with_record(
     mut shutdown: watch::Receiver<bool>,
     on_start: impl Fn(&mut Worker),
 ) -> Result<(), Failure> {
-    let (operations, _listening) = listen(component, &config, record.clone(), log).await?;
-    let _monitor = Monitor::start(&operations);
+    let operations = Arc::new(operations(component, &config, &record));
+    let _admin = AdminServer::start(&config.admin, operations.clone(), log).await?;
     let settings = admin::settings(config.settings());
     let mut requests = record.wishes();
     let mut loaded = None;
@@ -128,16 +128,10 @@ async fn prepare(
     prepared.map_err(|e| Failure::failed("runtime", e))?
 }
 
-/// Starts the admin API.
-async fn listen(
-    component: &ComponentPlace,
-    config: &Config,
-    record: Arc<Record>,
-    log: RecentLog,
-) -> Result<(Arc<SinkOperations>, Vec<Listening>), Failure> {
-    let (fleet, access) = (Fleet::default(), Access::default());
-    access.set(admin::tokens(&config.admin)?);
-    let deployments = SinkOperations::new(fleet.clone(), None);
+/// Creates the admin API's operations for the one sink.
+fn operations(component: &ComponentPlace, config: &Config, record: &Arc<Record>) -> SinkOperations {
+    let fleet = Fleet::default();
+    let operations = SinkOperations::new(fleet.clone(), None);
     let deployed = SinkSpec {
         component: component.clone(),
         config: config.clone(),
@@ -146,9 +140,7 @@ async fn listen(
         pause_file: None,
         is_pause_declared: false,
     };
-    deployments.set([(record.name.clone(), Some(deployed))].into_iter());
-    fleet.add(record);
-    let deployments = Arc::new(deployments);
-    let listening = admin::listen(&config.admin, access, log, &deployments).await?;
-    Ok((deployments, listening))
+    operations.set([(record.name.clone(), Some(deployed))].into_iter());
+    fleet.add(record.clone());
+    operations
 }
