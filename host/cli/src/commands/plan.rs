@@ -3,10 +3,11 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use mz_sink_message::plural::counted;
 use mz_sink_runtime::Failure;
 use mz_sink_supervisor::plan::{self, Change, Comparison};
 use mz_sink_supervisor::read_directory;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::commands::runtime::block_on;
 use crate::config::tenants::{Listing, Origin, TenantSink};
@@ -31,6 +32,16 @@ pub struct Arguments {
     /// Print one JSON object per line.
     #[arg(long)]
     json: bool,
+}
+
+impl Arguments {
+    /// Formats one line of the output: `fields` with `--json`, and otherwise `text`.
+    fn line(&self, fields: &Value, text: &str) -> String {
+        if self.json {
+            return format!("{fields}\n");
+        }
+        one_line(text) + "\n"
+    }
 }
 
 /// Prints all sinks, those that would change, or the settings of one.
@@ -69,28 +80,19 @@ fn find<'a>(listing: &'a Listing, wanted: &str) -> Result<&'a TenantSink, Failur
 fn show(arguments: &Arguments, listing: &Listing) -> Result<(), Failure> {
     let mut text = String::new();
     for (name, sink) in &listing.sinks {
-        if let Ok(sink) = sink {
-            let views = sink.config.source.views();
-            let objects: Vec<_> = views.iter().map(|view| view.object.as_str()).collect();
-            let component = sink.component.to_string();
-            let line = match arguments.json {
-                true => json!({
-                    "sink": name.to_string(),
-                    "enabled": sink.enabled,
-                    "objects": objects,
-                    "component": component,
-                })
-                .to_string(),
-                false => {
-                    let off = if sink.enabled { "" } else { " (disabled)" };
-                    one_line(&format!(
-                        "{name}: {} with {component}{off}",
-                        objects.join(", ")
-                    ))
-                }
-            };
-            text.push_str(&format!("{line}\n"));
-        }
+        let Ok(sink) = sink else { continue };
+        let views = sink.config.source.views();
+        let objects: Vec<_> = views.iter().map(|view| view.object.as_str()).collect();
+        let component = sink.component.to_string();
+        let fields = json!({
+            "sink": name.to_string(),
+            "enabled": sink.enabled,
+            "objects": objects,
+            "component": component,
+        });
+        let off = if sink.enabled { "" } else { " (disabled)" };
+        let line = format!("{name}: {} with {component}{off}", objects.join(", "));
+        text += &arguments.line(&fields, &line);
     }
     let (errors, found) = block_on(plan::review(listing))?;
     finish(arguments, text + &warnings(arguments, &found), &errors)
@@ -102,22 +104,16 @@ fn compare(arguments: &Arguments, now: &Listing, from: &Path) -> Result<(), Fail
     let (comparison, found) = block_on(comparing)?;
     let mut text = String::new();
     for (name, change) in &comparison.changes {
-        let effects = comparison
-            .effects
-            .get(name)
-            .filter(|effects| !effects.is_empty());
+        let effects = comparison.effects.get(name).filter(|it| !it.is_empty());
         if arguments.json {
             let mut line = change.json(name);
             line["effects"] = json!(effects);
             text.push_str(&format!("{line}\n"));
         } else {
             text.push_str(&change.text(name));
-            text.extend(
-                effects
-                    .into_iter()
-                    .flatten()
-                    .map(|effect| format!("    {}\n", one_line(effect))),
-            );
+            for effect in effects.into_iter().flatten() {
+                text.push_str(&format!("    {}\n", one_line(effect)));
+            }
         }
     }
     text += &warnings(arguments, &found);
@@ -144,29 +140,20 @@ fn summary(Comparison { changes, sinks, .. }: &Comparison) -> String {
 }
 
 fn warnings(arguments: &Arguments, warnings: &[String]) -> String {
-    let line = |warning: &String| {
-        if arguments.json {
-            format!("{}\n", json!({ "warning": warning }))
-        } else {
-            format!("warning: {}\n", one_line(warning))
-        }
-    };
+    let line = |it| arguments.line(&json!({ "warning": it }), &format!("warning: {it}"));
     warnings.iter().map(line).collect()
 }
 
-fn finish(arguments: &Arguments, mut text: String, mistakes: &[String]) -> Result<(), Failure> {
-    for mistake in mistakes {
-        text.push_str(&match arguments.json {
-            true => format!("{}\n", json!({ "mistake": mistake })),
-            false => format!("! {}\n", one_line(mistake)),
-        });
+fn finish(arguments: &Arguments, mut text: String, errors: &[String]) -> Result<(), Failure> {
+    for error in errors {
+        text += &arguments.line(&json!({ "mistake": error }), &format!("! {error}"));
     }
     output::print(&text)?;
-    match mistakes.len() {
-        0 => Ok(()),
-        1 => Err(Failure::failed("config", "found 1 error").advise("see above")),
-        n => Err(Failure::failed("config", format!("found {n} errors")).advise("see above")),
+    if errors.is_empty() {
+        return Ok(());
     }
+    let count = counted(errors.len(), "error", "errors");
+    Err(Failure::failed("config", format!("found {count}")).advise("see above"))
 }
 
 fn explain(sink: &TenantSink) -> Result<(), Failure> {
