@@ -136,11 +136,7 @@ async fn ask(
         );
         let request = process.request(Method::POST, &path).json(&json!({}));
         let key = format!("{:016x}{:016x}", random_seed(), random_seed());
-        let answer = process.send(request.header("idempotency-key", key)).await?;
-        let answer: Value = answer
-            .json()
-            .await
-            .map_err(|error| Failure::failed("http", error))?;
+        let answer: Value = process.json(request.header("idempotency-key", key)).await?;
         let message = answer["message"].as_str().unwrap_or("done");
         text += &format!("{}: {}\n", one_line(&name(&sink)), one_line(message));
     }

@@ -1,11 +1,12 @@
 //! `mz-wasm-sink deploy`, `rollback` and `remove`.
 
-use std::io::Read;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use mz_sink_admin::{Problem, TokenInfo};
+use mz_sink_admin::Problem;
+use mz_sink_connect::secret::read_file;
 use mz_sink_runtime::{Builtin, ComponentPlace, Failure, load};
 use mz_sink_supervisor::locate::as_config_file;
 use reqwest::{Method, RequestBuilder};
@@ -70,30 +71,28 @@ pub fn deploy(arguments: &Arguments) -> Result<(), Failure> {
     let name = name.ok_or_else(|| {
         Failure::usage("arguments", "the sink has no name").advise("add --name NAME")
     })?;
-    block_on(async {
-        let sink = arguments.server.sink(&name, "deploy").await?;
-        match &upload.component {
-            Some(ComponentPlace::File(path)) if Builtin::resolve(path).is_none() => {
-                let max_bytes = sink.token.max_component_bytes.unwrap_or(u64::MAX - 1);
-                let bytes = read(path, max_bytes, "the tenant's `limits.component.size`")?;
-                body["component"] = STANDARD.encode(bytes).into();
-            }
-            Some(reference) => body["reference"] = reference.to_string().into(),
-            None => {}
+    let sink = arguments.server.sink(&name, "deploy")?;
+    match &upload.component {
+        Some(ComponentPlace::File(path)) if Builtin::resolve(path).is_none() => {
+            let max_bytes = sink.token.max_component_bytes.unwrap_or(u64::MAX - 1);
+            let bytes = read(path, max_bytes, "the tenant's `limits.component.size`")?;
+            body["component"] = STANDARD.encode(bytes).into();
         }
-        let progress = format!(
-            "deploying {} and waiting for its first commit",
-            sink.selector.name
-        );
-        output::tell(&progress);
-        let request = sink.request(Method::PUT, "").json(&body);
-        let sent = arguments.server.send(&sink, request).await;
-        sent.map_err(|failure| match failure.code() {
-            "unreachable" => failure
-                .map_message(|it| it.append(". The upload may have been applied"))
-                .advise("see `sinks`"),
-            _ => failure,
-        })
+        Some(reference) => body["reference"] = reference.to_string().into(),
+        None => {}
+    }
+    let progress = format!(
+        "deploying {} and waiting for its first commit",
+        sink.selector.name
+    );
+    output::tell(&progress);
+    let request = sink.request(Method::PUT, "").json(&body);
+    let sent = arguments.server.send(&sink, request);
+    sent.map_err(|failure| match failure.code() {
+        "unreachable" => failure
+            .map_message(|it| it.append(". The upload may have been applied"))
+            .advise("see `sinks`"),
+        _ => failure,
     })
 }
 
@@ -102,13 +101,11 @@ pub fn deploy(arguments: &Arguments) -> Result<(), Failure> {
 /// # Errors
 /// Returns an error if the process cannot be reached or refuses, or that version fails to start.
 pub fn rollback(NameArguments { name, server }: &NameArguments) -> Result<(), Failure> {
-    block_on(async {
-        let sink = server.sink(name, "rollback").await?;
-        let request = sink.request(Method::POST, "/rollback");
-        // Some load balancers respond with 411 to a POST without a length.
-        let request = request.header("content-length", "0");
-        server.send(&sink, request).await
-    })
+    let sink = server.sink(name, "rollback")?;
+    let request = sink.request(Method::POST, "/rollback");
+    // Some load balancers respond with 411 to a POST without a length.
+    let request = request.header("content-length", "0");
+    server.send(&sink, request)
 }
 
 /// Removes a sink, and keeps its data.
@@ -116,10 +113,8 @@ pub fn rollback(NameArguments { name, server }: &NameArguments) -> Result<(), Fa
 /// # Errors
 /// Returns an error if the process cannot be reached, or refuses.
 pub fn remove(NameArguments { name, server }: &NameArguments) -> Result<(), Failure> {
-    block_on(async {
-        let sink = server.sink(name, "remove").await?;
-        server.send(&sink, sink.request(Method::DELETE, "")).await
-    })
+    let sink = server.sink(name, "remove")?;
+    server.send(&sink, sink.request(Method::DELETE, ""))
 }
 
 /// What `deploy` sends.
@@ -205,69 +200,48 @@ pub fn default_name(config: &Path, component: Option<&ComponentPlace>) -> Option
 }
 
 impl Server {
-    async fn sink(&self, name: &str, command: &'static str) -> Result<ServedSink, Failure> {
+    fn sink(&self, name: &str, command: &'static str) -> Result<ServedSink, Failure> {
         let usage = |text: &str| Failure::usage("arguments", text);
-        let process = self.place.single()?;
-        let token: TokenInfo = process.get("/api/v1/token").await?;
-        // A refusal during a long upload could be lost with the connection.
-        if !token.can_write {
-            return Err(refusal(&Problem::cannot_write()));
-        }
-        let own = token.tenant.clone();
-        let (tenant, sink) = match (name.split_once('/'), &own) {
-            (Some((tenant, _)), Some(own)) if tenant != own => {
-                let text = format!("the token belongs to the tenant {}", one_line(own));
-                return Err(Failure::failed("other-tenant", text));
-            }
-            (Some(full), _) => full,
-            (None, Some(tenant)) => (tenant.as_str(), name),
-            (None, None) => return Err(usage("operators must specify the sink as TENANT/NAME")),
-        };
-        let is_valid = |it: &str| {
-            !it.is_empty()
-                && it
-                    .chars()
-                    .all(|c| c.is_ascii_alphanumeric() || "_-".contains(c))
-        };
-        if !is_valid(tenant) || !is_valid(sink) {
+        let is_allowed = |c: char| c.is_ascii_alphanumeric() || "_-".contains(c);
+        let is_valid = |part: &str| !part.is_empty() && part.chars().all(is_allowed);
+        if !name.splitn(2, '/').all(is_valid) {
             let text = format!("{name:?} is not a valid sink name");
             return Err(usage(&text).advise("use only A-Z a-z 0-9 _ -"));
         }
-        let sink = ServedSink::new(&self.place, process, token, (tenant, sink));
+        let sink = ServedSink::named(&self.place, name)?;
+        let sink = sink.ok_or_else(|| usage("operators must specify the sink as TENANT/NAME"))?;
+        // A refusal during a long upload could be lost with the connection.
+        if !sink.token.can_write {
+            return Err(refusal(&Problem::cannot_write()));
+        }
         Intent::action(command, true).announce(&sink.describe());
         Ok(sink)
     }
 
-    async fn send(&self, sink: &ServedSink, request: RequestBuilder) -> Result<(), Failure> {
-        let response = sink.process.send(request).await;
+    fn send(&self, sink: &ServedSink, request: RequestBuilder) -> Result<(), Failure> {
+        let response = block_on(sink.process.json::<Value>(request));
         let response = response.map_err(|failure| sink.selector.qualify(failure))?;
-        let response = response.json::<Value>().await;
-        let response = response.map_err(|error| Failure::failed("http", error))?;
+        let name = &sink.selector.name;
         let message = response["message"].as_str().unwrap_or("done");
         output::print(&if self.json {
             output::json(&format!(
                 "{}\n",
-                json!({ "sink": sink.selector.name, "message": message })
+                json!({ "sink": name, "message": message })
             ))
         } else {
-            format!("{}: {}\n", sink.selector.name, one_line(message))
+            format!("{name}: {}\n", one_line(message))
         })
     }
 }
 
 fn read(path: &Path, max_bytes: u64, limit: &str) -> Result<Vec<u8>, Failure> {
-    let unusable = |why| Failure::usage("arguments", format!("{}: {why}", path.display()));
-    let mut bytes = Vec::new();
-    std::fs::File::open(path)
-        .and_then(|file| {
-            file.take(max_bytes.saturating_add(1))
-                .read_to_end(&mut bytes)
-        })
-        .map_err(|error| unusable(error.to_string()))?;
-    if bytes.len() as u64 > max_bytes {
-        return Err(unusable(format!(
-            "it exceeds the {max_bytes} bytes allowed by {limit}"
-        )));
-    }
-    Ok(bytes)
+    read_file(path, max_bytes).map_err(|error| {
+        let why = match error.kind() {
+            ErrorKind::FileTooLarge => {
+                format!("it exceeds the {max_bytes} bytes allowed by {limit}")
+            }
+            _ => error.to_string(),
+        };
+        Failure::usage("arguments", format!("{}: {why}", path.display()))
+    })
 }

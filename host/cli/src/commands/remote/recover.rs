@@ -29,26 +29,27 @@ impl ServedSink {
     /// # Errors
     /// Returns an error if the server is unreachable, or the sink belongs to another tenant.
     pub fn connect(server: &ProcessArguments, wanted: &str) -> Result<Self, Failure> {
-        block_on(async {
-            let process = server.single()?;
-            let token: TokenInfo = process.get("/api/v1/token").await?;
-            let (tenant, sink) = match (wanted.split_once('/'), token.tenant.as_deref()) {
-                (Some((tenant, _)), Some(own)) if tenant != own => {
-                    let text = format!("the token belongs to the tenant {}", one_line(own));
-                    return Err(Failure::failed("other-tenant", text));
-                }
-                (Some((tenant, sink)), _) => (tenant.to_owned(), sink.to_owned()),
-                (None, Some(own)) => {
-                    let sink = wanted.strip_prefix(&format!("{own}.")).unwrap_or(wanted);
-                    (own.to_owned(), sink.to_owned())
-                }
-                (None, None) => {
-                    let (_, status) = server.find(wanted).await?.swap_remove(0);
-                    (status.tenant, status.sink)
-                }
-            };
-            Ok(Self::new(server, process, token, (&tenant, &sink)))
-        })
+        Self::named(server, wanted)?.map_or_else(|| Self::listed(server, wanted), Ok)
+    }
+
+    /// Resolves a name without a lookup. Returns `None` if an operator has left out the tenant.
+    pub(super) fn named(server: &ProcessArguments, wanted: &str) -> Result<Option<Self>, Failure> {
+        let process = server.single()?;
+        let token: TokenInfo = block_on(process.get("/api/v1/token"))?;
+        let own = token.tenant.clone();
+        let name = match (wanted.split_once('/'), own.as_deref()) {
+            (Some((tenant, _)), Some(own)) if tenant != own => {
+                let text = format!("the token belongs to the tenant {}", one_line(own));
+                return Err(Failure::failed("other-tenant", text));
+            }
+            (Some(name), _) => name,
+            (None, Some(own)) => (
+                own,
+                wanted.strip_prefix(&format!("{own}.")).unwrap_or(wanted),
+            ),
+            (None, None) => return Ok(None),
+        };
+        Ok(Some(Self::new(server, process, token, name)))
     }
 
     /// The sink, if the server has it.
@@ -73,15 +74,18 @@ impl ServedSink {
     /// # Errors
     /// Returns an error if no process runs it.
     pub fn running(wanted: &str) -> Result<Self, Failure> {
-        block_on(async {
-            let (process, status) = here().find(wanted).await?.swap_remove(0);
-            let token = process.get("/api/v1/token").await?;
-            let name = (&*status.tenant, &*status.sink);
-            Ok(Self::new(&here(), process, token, name))
-        })
+        Self::listed(&here(), wanted)
     }
 
-    pub(super) fn new(
+    /// Looks a name up among the sinks that the processes list.
+    fn listed(server: &ProcessArguments, wanted: &str) -> Result<Self, Failure> {
+        let (process, status) = block_on(server.find(wanted))?.swap_remove(0);
+        let token = block_on(process.get("/api/v1/token"))?;
+        let name = (&*status.tenant, &*status.sink);
+        Ok(Self::new(server, process, token, name))
+    }
+
+    fn new(
         server: &ProcessArguments,
         process: Process,
         token: TokenInfo,
