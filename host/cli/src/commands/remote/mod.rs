@@ -34,6 +34,9 @@ const CA_FILE_VARIABLE: &str = "MZ_WASM_SINK_CA_FILE";
 /// The state of a sink that another process writes.
 const STANDING_BY: &str = "standing-by";
 
+/// The sinks of one process, or the reason why it has not listed them.
+type Reports = Result<Vec<WorkerReport>, Failure>;
+
 /// Which processes are asked.
 #[derive(Default, Args)]
 pub struct ProcessArguments {
@@ -150,20 +153,21 @@ impl ProcessArguments {
         sockets.iter().map(|path| Process::on(path)).collect()
     }
 
+    /// Asks all processes for their sinks at once, so that one that does not respond delays no other.
+    async fn reports(&self) -> Result<Vec<(Process, Reports)>, Failure> {
+        let ask = async |process: Process| (process.clone(), process.get("/api/v1/sinks").await);
+        Ok(futures::future::join_all(self.processes()?.into_iter().map(ask)).await)
+    }
+
     /// All sinks, each with its process, and the error of a local process that does not respond.
     async fn sinks(&self) -> Result<(Vec<(Process, WorkerReport)>, Option<Failure>), Failure> {
-        let processes = self.processes()?;
-        let requests = processes
-            .iter()
-            .map(|process| process.get::<Vec<WorkerReport>>("/api/v1/sinks"));
-        let responses = futures::future::join_all(requests).await;
         let (mut sinks, mut unresponsive) = (Vec::new(), None);
-        for (process, response) in processes.iter().zip(responses) {
+        for (process, response) in self.reports().await? {
             match response {
                 Ok(found) => sinks.extend(found.into_iter().map(|sink| (process.clone(), sink))),
                 Err(failure) if self.is_given() => return Err(failure),
                 // A process that has just ended no longer has a socket.
-                Err(_) if !self.processes()?.iter().any(|other| other.is(process)) => {}
+                Err(_) if !self.processes()?.iter().any(|other| other.is(&process)) => {}
                 Err(failure) => {
                     let failure = failure.map_message(|message| {
                         let advice =
@@ -222,16 +226,8 @@ pub async fn worker_report(
     socket: Option<PathBuf>,
 ) -> Option<WorkerReport> {
     let place = ProcessArguments { socket, ..here() };
-    let processes = place.processes().ok()?;
-    // A sink that does not respond has no report, and must not delay the others.
-    let requests = processes
-        .iter()
-        .map(|process| process.get::<Vec<WorkerReport>>("/api/v1/sinks"));
-    let sinks = futures::future::join_all(requests)
-        .await
-        .into_iter()
-        .flatten()
-        .flatten();
+    let reports = place.reports().await.ok()?.into_iter();
+    let sinks = reports.flat_map(|(_, sinks)| sinks.unwrap_or_default());
     let own = sinks.filter(|WorkerReport { status, fields, .. }| {
         let has_target = fields["target"]
             .as_str()
