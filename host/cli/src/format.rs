@@ -14,6 +14,11 @@ pub fn table(rows: impl IntoIterator<Item = impl Into<Row>>) -> Table {
     table
 }
 
+/// [`duration`] for a number of milliseconds.
+pub fn span(millis: u64) -> String {
+    duration(Duration::from_millis(millis))
+}
+
 /// Abbreviates a duration to at most seven characters: `1h05m`, or `1.5s` below a minute.
 pub fn duration(time: Duration) -> String {
     let seconds = time.as_secs();

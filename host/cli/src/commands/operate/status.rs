@@ -22,7 +22,7 @@ use crate::commands::component;
 use crate::commands::remote::{self, WorkerReport};
 use crate::commands::runtime::block_on;
 use crate::commands::target::{Intent, choose_namesake};
-use crate::format::duration;
+use crate::format::span;
 use crate::output::{self, one_line};
 use crate::reader;
 use crate::telemetry::{self, LogFormat};
@@ -100,16 +100,14 @@ fn show(arguments: &Arguments) -> Result<(), Failure> {
     if let Some(sink) = arguments.sink.on_server(server)? {
         return on_server(sink);
     }
+    let running = || remote::ServedSink::running(arguments.sink.served_name()?).ok();
     let (component, config) = match arguments.sink.find() {
         Ok(found) => found,
         // A process keeps running a sink whose files it has refused.
-        Err(error) => {
-            let name = (arguments.sink.served_name()).filter(|_| error.code() == "config");
-            return match name.map(remote::ServedSink::running) {
-                Some(Ok(sink)) => on_server(sink),
-                _ => without_configuration(error, arguments),
-            };
+        Err(error) if error.code() == "config" => {
+            return running().map_or_else(|| without_configuration(error, arguments), on_server);
         }
+        Err(error) => return without_configuration(error, arguments),
     };
     if let Some(sink) = choose_namesake(Some(&component), &config, server, intent)? {
         return on_server(sink);
@@ -118,14 +116,11 @@ fn show(arguments: &Arguments) -> Result<(), Failure> {
         let failure = mz_sink_runtime::last_failure::read(&config)?;
         return last_failure::print(failure, arguments.json, &reader::audience());
     }
-    let running = LastRun::of(&config).filter(|run| run.process() == Process::Unknown);
-    if let Some(run) = running.filter(|_| !arguments.rows) {
+    let alive = LastRun::of(&config).filter(|run| run.process() == Process::Unknown);
+    if let Some(run) = alive.filter(|_| !arguments.rows) {
         // The files do not describe a sink that runs a previous version.
         if mz_sink_supervisor::published(&run).facts.is_change_refused
-            && let Some(Ok(sink)) = arguments
-                .sink
-                .served_name()
-                .map(remote::ServedSink::running)
+            && let Some(sink) = running()
         {
             return on_server(sink);
         }
@@ -367,10 +362,6 @@ fn on_server(sink: &remote::ServedSink, arguments: &Arguments) -> Result<(), Fai
         output::print(if arguments.json { "" } else { "\n" })?;
         std::thread::sleep(PAUSE);
     }
-}
-
-fn span(millis: u64) -> String {
-    duration(Duration::from_millis(millis))
 }
 
 fn worker_rows(report: &WorkerReport, audience: &Audience) -> Vec<(&'static str, String)> {

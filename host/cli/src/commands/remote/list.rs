@@ -1,7 +1,5 @@
 //! `mz-wasm-sink sinks`.
 
-use std::time::Duration;
-
 use comfy_table::CellAlignment;
 use mz_sink_admin::Status;
 use mz_sink_admin::health::Health;
@@ -79,7 +77,7 @@ fn notes(report: &WorkerReport, health: &Health, audience: &Audience) -> Vec<Str
         if let Some(error) =
             error.filter(|error| is_cause && error.code == report.parts.code && !health.is_standby)
         {
-            let ago = short(Some(error.ago_ms));
+            let ago = format::span(error.ago_ms);
             notes.push(format!("last error {ago} ago, with code {}", error.code));
         }
         notes.extend(problem.help.iter().map(|help| format!("help: {help}")));
@@ -100,10 +98,7 @@ fn notes(report: &WorkerReport, health: &Health, audience: &Audience) -> Vec<Str
 
 /// A time in at most seven columns.
 fn short(millis: Option<u64>) -> String {
-    let Some(millis) = millis else {
-        return "-".into();
-    };
-    format::duration(Duration::from_millis(millis))
+    millis.map_or("-".into(), format::span)
 }
 
 /// The beginning of a text that is too long.

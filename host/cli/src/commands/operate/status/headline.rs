@@ -19,8 +19,8 @@ use mz_sink_runtime::last_run::{LastRun, RunOutcome};
 use mz_sink_runtime::route::Route;
 use serde_json::{Value, json};
 
-use super::span;
 use crate::commands::remote::WorkerReport;
+use crate::format::span;
 use crate::output::{self, one_line};
 
 /// How far Materialize's timestamps may be ahead of this machine's clock.
