@@ -12,6 +12,7 @@ use utoipa::ToSchema;
 use super::Admin;
 use super::caller::{Sink, Writer, unauthorized};
 use crate::access::Caller;
+use crate::audit::Busy;
 use crate::problem::Problem;
 use crate::queue::Permit;
 use crate::record::{Name, Record};
@@ -36,13 +37,11 @@ pub(super) struct Audited {
 }
 
 impl Audited {
-    pub(super) fn new(
-        admin: &Admin,
-        caller: Caller,
-        parts: &Parts,
-        name: Name,
-        sink_id: String,
-    ) -> Self {
+    pub(super) fn new(admin: &Admin, caller: Caller, parts: &Parts, name: Name) -> Self {
+        let sink_id = match admin.fleet.get(&name) {
+            Some(record) => record.sink_id.clone(),
+            None => format!("{}.{}", name.tenant, name.sink),
+        };
         let key = parts.headers.get("idempotency-key");
         Self {
             admin: admin.clone(),
@@ -63,6 +62,16 @@ impl Audited {
             .knows(caller)
             .then_some(permit)
             .ok_or_else(unauthorized)
+    }
+
+    /// Lets a tenant run one `action` at a time, until the guard is dropped.
+    pub(super) fn begin_for_tenant(&self, action: &'static str) -> Result<Busy, Problem> {
+        // No sink can have this name.
+        let (tenant, sink) = (self.name.tenant.clone(), format!("*{action}"));
+        let begun = self.admin.audit.begin(&Name { tenant, sink }, action);
+        let text =
+            format!("another {action} for this tenant is in progress; try again when it finishes");
+        begun.map_err(|_| Problem::conflict("busy", text))
     }
 
     /// Logs an action that changes nothing.
@@ -151,13 +160,7 @@ impl FromRequestParts<Admin> for Action {
     async fn from_request_parts(parts: &mut Parts, admin: &Admin) -> Result<Self, Problem> {
         let Writer(caller) = Writer::from_request_parts(parts, admin).await?;
         let Sink(sink) = Sink::from_request_parts(parts, admin).await?;
-        let audited = Audited::new(
-            admin,
-            caller,
-            parts,
-            sink.name.clone(),
-            sink.sink_id.clone(),
-        );
+        let audited = Audited::new(admin, caller, parts, sink.name.clone());
         Ok(Self { audited, sink })
     }
 }

@@ -19,7 +19,6 @@ use super::caller::{Writer, name_in_path, require_private};
 use crate::access::{Caller, Scope};
 use crate::operations::Upload;
 use crate::problem::Problem;
-use crate::record::Name;
 
 /// An upload must arrive within this time.
 const UPLOAD_TIMEOUT: Duration = Duration::from_secs(300);
@@ -82,8 +81,7 @@ impl FromRequestParts<Admin> for Target {
             let text = "a name must be 1 to 60 characters from A-Z a-z 0-9 _ -";
             return Err(Problem::bad_request("path", text));
         }
-        let sink_id = format!("{}.{}", name.tenant, name.sink);
-        Ok(Self(Audited::new(admin, caller, parts, name, sink_id)))
+        Ok(Self(Audited::new(admin, caller, parts, name)))
     }
 }
 
@@ -120,16 +118,7 @@ pub(super) async fn deploy(State(admin): State<Admin>, target: Target, request: 
     let name = target.0.name.clone();
     let max_bytes = admin.operations.max_component_bytes(&name.tenant)?;
     // One upload per tenant bounds the memory, and keeps two of them from sharing the last slot.
-    let all_sinks = Name {
-        tenant: name.tenant.clone(),
-        sink: "*".into(),
-    };
-    let exclusive = admin.audit.begin(&all_sinks, "deploy").map_err(|_| {
-        Problem::conflict(
-            "busy",
-            "another upload for this tenant is in progress; try again when it finishes",
-        )
-    })?;
+    let exclusive = target.0.begin_for_tenant("upload")?;
     let upload = receive(request, max_bytes).await?;
     let digest = |bytes: &[u8]| format!("sha256:{}", hex::encode(Sha256::digest(bytes)));
     let component = upload.component.as_deref().map(digest);

@@ -93,11 +93,7 @@ pub(super) async fn log(
                 .parse()
                 .map_err(|error| Problem::bad_request("sink", error))?;
             let record = admin.fleet.get(&name).filter(|_| caller.scope.has(&name));
-            let unknown = || {
-                let text = "there is no such sink; GET /api/v1/sinks lists them";
-                Problem::new(axum::http::StatusCode::NOT_FOUND, "unknown-sink", text)
-            };
-            Some(record.ok_or_else(unknown)?)
+            Some(record.ok_or_else(Problem::unknown_sink)?)
         }
     };
     let (fleet, scope) = (admin.fleet.clone(), caller.scope.clone());

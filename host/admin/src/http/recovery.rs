@@ -21,7 +21,6 @@ use super::caller::{Body, name_in_path};
 use crate::access::{Caller, Scope};
 use crate::audit::Busy;
 use crate::problem::Problem;
-use crate::record::Name;
 use crate::recovery::{
     ActionError, Command, DeadLetterSummary, RepairOptions, RepairReport, ReplayReport,
     VerifyOptions, ViewReport,
@@ -75,15 +74,11 @@ impl FromRequestParts<Admin> for Visible {
         let name = name_in_path(parts).await?;
         let is_undeployed = parts.uri.path().ends_with("/failure")
             && admin.operations.undeployed_failure(&name).is_some();
-        let sink_id = match admin.fleet.get(&name) {
-            _ if !caller.scope.has(&name) => return Err(Problem::unknown_sink()),
-            Some(record) => record.sink_id.clone(),
-            None if is_undeployed || admin.operations.runs_elsewhere(&name) => {
-                format!("{}.{}", name.tenant, name.sink)
-            }
-            None => return Err(Problem::unknown_sink()),
-        };
-        Ok(Self(Audited::new(admin, caller, parts, name, sink_id)))
+        let exists = admin.fleet.get(&name).is_some() || admin.operations.runs_elsewhere(&name);
+        if !caller.scope.has(&name) || !(exists || is_undeployed) {
+            return Err(Problem::unknown_sink());
+        }
+        Ok(Self(Audited::new(admin, caller, parts, name)))
     }
 }
 
@@ -148,15 +143,7 @@ impl Recoverable {
 
     /// One comparison per tenant bounds the memory and the load on Materialize.
     fn begin_comparison(&self) -> Result<Busy, Problem> {
-        let slot = Name {
-            tenant: self.0.name.tenant.clone(),
-            sink: "*verify".into(),
-        };
-        self.0.admin.audit.begin(&slot, "verify").map_err(|_| {
-            let text =
-                "another `verify` for this tenant is in progress; try again when it finishes";
-            Problem::conflict("busy", text)
-        })
+        self.0.begin_for_tenant("`verify`")
     }
 }
 
