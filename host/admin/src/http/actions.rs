@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use utoipa::ToSchema;
 
 use super::Admin;
-use super::caller::{Sink, Writer, unauthorized};
+use super::caller::{Sink, SinkPath, Writer, unauthorized};
 use crate::access::Caller;
 use crate::audit::Busy;
 use crate::problem::Problem;
@@ -185,7 +185,7 @@ impl Action {
 
 /// Pause a sink. It stops after the write in flight. Materialize continues to compact its history.
 #[utoipa::path(post, path = "/api/v1/sinks/{tenant}/{sink}/pause", tag = "actions",
-    params(("tenant" = String, Path), ("sink" = String, Path)),
+    params(SinkPath),
     responses((status = 200, body = Done), (status = 403, body = Problem, content_type = "application/problem+json")))]
 pub(super) async fn pause(action: Action) -> Answer {
     action.pause(true).await
@@ -193,7 +193,7 @@ pub(super) async fn pause(action: Action) -> Answer {
 
 /// Resume a paused sink.
 #[utoipa::path(post, path = "/api/v1/sinks/{tenant}/{sink}/resume", tag = "actions",
-    params(("tenant" = String, Path), ("sink" = String, Path)),
+    params(SinkPath),
     responses((status = 200, body = Done), (status = 403, body = Problem, content_type = "application/problem+json")))]
 pub(super) async fn resume(action: Action) -> Answer {
     action.pause(false).await
@@ -201,7 +201,7 @@ pub(super) async fn resume(action: Action) -> Answer {
 
 /// Restart a sink, including one that has failed and needs an operator.
 #[utoipa::path(post, path = "/api/v1/sinks/{tenant}/{sink}/restart", tag = "actions",
-    params(("tenant" = String, Path), ("sink" = String, Path)),
+    params(SinkPath),
     responses((status = 200, body = Done), (status = 409, body = Problem, content_type = "application/problem+json", description = "The sink is paused")))]
 pub(super) async fn restart(action: Action) -> Answer {
     let sink = action.sink.clone();

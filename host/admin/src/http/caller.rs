@@ -95,13 +95,16 @@ impl FromRequestParts<Admin> for Operator {
     }
 }
 
+/// The parameters of every route about one sink.
+#[derive(serde::Deserialize, utoipa::IntoParams)]
+#[into_params(parameter_in = Path)]
+pub(super) struct SinkPath {
+    tenant: String,
+    sink: String,
+}
+
 /// Returns the sink that a request's path names, which may not exist.
 pub(super) async fn name_in_path(parts: &mut Parts) -> Result<Name, Problem> {
-    #[derive(serde::Deserialize)]
-    struct SinkPath {
-        tenant: String,
-        sink: String,
-    }
     let path = Path::<SinkPath>::from_request_parts(parts, &()).await;
     let Path(SinkPath { tenant, sink }) =
         path.map_err(|error| Problem::bad_request("path", error))?;

@@ -15,7 +15,7 @@ use utoipa::ToSchema;
 
 use super::Admin;
 use super::actions::{Answer, Audited, Done};
-use super::caller::{Writer, name_in_path, require_private};
+use super::caller::{SinkPath, Writer, name_in_path, require_private};
 use crate::access::{Caller, Scope};
 use crate::operations::Upload;
 use crate::problem::Problem;
@@ -104,8 +104,7 @@ pub(super) async fn token(State(admin): State<Admin>, caller: Caller) -> Json<To
 
 /// Create or replace a sink. Responds once the sink has started. If it fails to start, the change
 /// is rolled back.
-#[utoipa::path(put, path = "/api/v1/sinks/{tenant}/{sink}", tag = "actions",
-    params(("tenant" = String, Path), ("sink" = String, Path)),
+#[utoipa::path(put, path = "/api/v1/sinks/{tenant}/{sink}", tag = "actions", params(SinkPath),
     request_body = Deployment,
     responses(
         (status = 200, body = Done),
@@ -138,8 +137,7 @@ pub(super) async fn deploy(State(admin): State<Admin>, target: Target, request: 
 /// Deploy the version that the sink's last deployment or rollback replaced. It is checked and
 /// started like an upload.
 #[utoipa::path(post, path = "/api/v1/sinks/{tenant}/{sink}/rollback", tag = "actions",
-    params(("tenant" = String, Path), ("sink" = String, Path)),
-    responses(
+    params(SinkPath), responses(
         (status = 200, body = Done),
         (status = 400, body = Problem, content_type = "application/problem+json", description = "The previous version exceeds the tenant's current grants; nothing was changed"),
         (status = 403, body = Problem, content_type = "application/problem+json"),
@@ -158,8 +156,7 @@ pub(super) async fn rollback(State(admin): State<Admin>, target: Target) -> Answ
 
 /// Stop a sink and delete its configuration and component. Its target, checkpoint and dead letters
 /// are kept.
-#[utoipa::path(delete, path = "/api/v1/sinks/{tenant}/{sink}", tag = "actions",
-    params(("tenant" = String, Path), ("sink" = String, Path)),
+#[utoipa::path(delete, path = "/api/v1/sinks/{tenant}/{sink}", tag = "actions", params(SinkPath),
     responses(
         (status = 200, body = Done),
         (status = 403, body = Problem, content_type = "application/problem+json"),

@@ -6,7 +6,7 @@ use axum::http::header::HeaderMap;
 use mz_sink_message::plural::counted;
 
 use super::Admin;
-use super::caller::Sink;
+use super::caller::{Sink, SinkPath};
 use crate::access::Scope;
 use crate::status::Status;
 
@@ -49,8 +49,7 @@ pub(super) async fn ready(State(admin): State<Admin>, headers: HeaderMap) -> (St
 }
 
 /// Check whether a sink is keeping its target up to date, and if not, why.
-#[utoipa::path(get, path = "/sinks/{tenant}/{sink}/readyz", tag = "process",
-    params(("tenant" = String, Path), ("sink" = String, Path)),
+#[utoipa::path(get, path = "/sinks/{tenant}/{sink}/readyz", tag = "process", params(SinkPath),
     responses(
         (status = 200, body = String, description = "The sink is keeping its target up to date"),
         (status = 503, body = String, description = "The sink is not, or not yet, keeping its target up to date"),

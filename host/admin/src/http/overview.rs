@@ -6,7 +6,7 @@ use axum::Json;
 use axum::extract::State;
 
 use super::Admin;
-use super::caller::Sink;
+use super::caller::{Sink, SinkPath};
 use crate::access::Caller;
 use crate::history::SinkHistory;
 use crate::problem::Problem;
@@ -25,8 +25,7 @@ pub(super) async fn lag(
 }
 
 /// A sink's lag and throughput over the last 15 minutes, and its recent events.
-#[utoipa::path(get, path = "/api/v1/sinks/{tenant}/{sink}/history", tag = "sinks",
-    params(("tenant" = String, Path), ("sink" = String, Path)),
+#[utoipa::path(get, path = "/api/v1/sinks/{tenant}/{sink}/history", tag = "sinks", params(SinkPath),
     responses(
         (status = 200, body = SinkHistory),
         (status = 404, body = Problem, content_type = "application/problem+json"),

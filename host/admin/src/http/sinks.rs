@@ -6,7 +6,7 @@ use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
 
 use super::Admin;
-use super::caller::{Operator, Sink};
+use super::caller::{Operator, Sink, SinkPath};
 use crate::access::Caller;
 use crate::metrics;
 use crate::problem::Problem;
@@ -41,8 +41,7 @@ pub(super) fn statuses(admin: &Admin, caller: &Caller) -> Vec<StatusResponse> {
 }
 
 /// Get one sink.
-#[utoipa::path(get, path = "/api/v1/sinks/{tenant}/{sink}", tag = "sinks",
-    params(("tenant" = String, Path), ("sink" = String, Path)),
+#[utoipa::path(get, path = "/api/v1/sinks/{tenant}/{sink}", tag = "sinks", params(SinkPath),
     responses(
         (status = 200, body = StatusResponse),
         (status = 404, body = Problem, content_type = "application/problem+json"),
@@ -54,8 +53,7 @@ pub(super) async fn one(Sink(sink): Sink) -> Json<StatusResponse> {
 /// The settings of a sink's current or last run, and the source of each. Secrets are not shown.
 /// Operators only.
 #[utoipa::path(get, path = "/api/v1/sinks/{tenant}/{sink}/settings", tag = "sinks",
-    params(("tenant" = String, Path), ("sink" = String, Path)),
-    responses(
+    params(SinkPath), responses(
         (status = 200, body = Vec<Setting>),
         (status = 403, body = Problem, content_type = "application/problem+json"),
     ))]
