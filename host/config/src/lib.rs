@@ -448,7 +448,16 @@ impl Config {
     /// # Errors
     /// When the settings do not match the schema, or the schema cannot be used.
     pub fn check_sink(&self, schema_json: &str) -> Result<(), ConfigError> {
-        schema::validate(schema_json, &self.sink, &self.file)
+        match &self.sink_violations(schema_json)?[..] {
+            [] => Ok(()),
+            violations => Err(ConfigError::of_sink(&self.file, violations)),
+        }
+    }
+
+    /// What [`Self::check_sink`] finds, by setting. Fails if the schema cannot be used. Internal.
+    #[doc(hidden)]
+    pub fn sink_violations(&self, schema_json: &str) -> Result<Vec<Violation>, ConfigError> {
+        schema::violations(schema_json, &self.sink)
     }
 
     /// An error about one field of this file.

@@ -1,15 +1,14 @@
 //! Whether the sink's own settings are what its schema asks for.
 
 use std::cell::LazyCell;
-use std::path::Path;
 
 use jsonschema::error::ValidationErrorKind;
 use jsonschema::{PatternOptions, ValidationError, Validator};
 use mz_sink_protocol::declared::{self, Declaration};
 use serde_json::Value;
 
+use super::Violation;
 use super::error::{ConfigError, correction};
-use super::{Config, Violation};
 
 mod effort;
 
@@ -24,29 +23,8 @@ const TEXT: usize = 300;
 const BACKTRACKS: usize = 10_000;
 const PATTERN_SIZE: usize = 256 << 10;
 
-/// Checks the `[sink]` table of `file` against the JSON schema that the sink came with.
-///
-/// # Errors
-/// [`ConfigError::Sink`] names the settings, never a value. [`ConfigError::Schema`] if the schema
-/// is at fault.
-pub(super) fn validate(schema_json: &str, config: &Value, file: &Path) -> Result<(), ConfigError> {
-    let violations = violations(schema_json, config)?;
-    if violations.is_empty() {
-        Ok(())
-    } else {
-        Err(ConfigError::of_sink(file, &violations))
-    }
-}
-
-impl Config {
-    /// What [`Self::check_sink`] finds, by setting. Fails if the schema cannot be used. Internal.
-    #[doc(hidden)]
-    pub fn sink_violations(&self, schema_json: &str) -> Result<Vec<Violation>, ConfigError> {
-        violations(schema_json, &self.sink)
-    }
-}
-
-fn violations(schema_json: &str, config: &Value) -> Result<Vec<Violation>, ConfigError> {
+/// Checks the `[sink]` table against the JSON schema that the sink came with. Names settings, never a value.
+pub(super) fn violations(schema_json: &str, config: &Value) -> Result<Vec<Violation>, ConfigError> {
     let validator = validator(schema_json, config)?;
     let schema = LazyCell::new(|| serde_json::from_str::<Value>(schema_json).unwrap_or_default());
     let violations: Vec<_> = validator
@@ -200,8 +178,12 @@ mod tests {
     use super::*;
     use serde_json::json;
 
+    const MINIMAL: &str = "sink_id = 's'\nmaterialize.url = 'postgres://h'\nsource.object = 'o'";
+
     fn validate_here(schema: &str, config: &Value) -> Result<(), ConfigError> {
-        validate(schema, config, Path::new("dir/my.toml"))
+        let mut own = crate::Config::parse(MINIMAL, "dir/my.toml".as_ref(), |_| None).unwrap();
+        own.sink = config.clone();
+        own.check_sink(schema)
     }
 
     fn schema() -> String {

@@ -3,11 +3,12 @@
 use std::ffi::OsStr;
 use std::fs::{self, Metadata};
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher, Hash};
-use std::io::{ErrorKind, Read as _};
+use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Component, Path, PathBuf};
 
 use crate::error::{ConfigError, refused};
+use crate::input::read_text;
 use crate::parse::line_of;
 
 /// The longest file, in bytes. The time for reading a larger one could delay changes of others.
@@ -220,12 +221,7 @@ impl Folder {
             return Err(refused(path, "is not a regular file; remove it"));
         }
         check_length(about.len(), path)?;
-        let mut text = String::new();
-        let file = fs::File::open(&found).map_err(cannot)?;
-        // It may have grown since.
-        file.take(LONGEST)
-            .read_to_string(&mut text)
-            .map_err(cannot)?;
+        let text = read_text(&found, LONGEST).map_err(cannot)?;
         Ok(File {
             name: name.into(),
             path: path.into(),
