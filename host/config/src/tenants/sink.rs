@@ -9,7 +9,6 @@ use std::sync::Arc;
 
 use mz_sink_builtins::Builtin;
 use schemars::JsonSchema;
-use serde::de::{Deserialize, Deserializer, Error as _, IgnoredAny};
 
 use super::files::{File, file_inside, fingerprint, written};
 use super::name::SinkName;
@@ -29,23 +28,13 @@ use crate::source::{Source, SourceSection};
 use crate::target::TargetSection;
 use crate::{ComponentPlace, Config, HttpRate, Image, VerifySettings, parse, registry};
 
-/// A setting that tenants may not make. It is named here so that the error says who may.
-#[derive(Debug)]
-struct OfOperator;
-
-impl<'de> Deserialize<'de> for OfOperator {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        IgnoredAny::deserialize(deserializer)?;
-        Err(D::Error::custom(
-            "only the operator can set this, in the tenant's settings; remove it",
-        ))
-    }
-}
+/// The settings that only the operator can make, separated by spaces. The error for one says so.
+const OF_OPERATOR: &str = "sink_id materialize grants capabilities secrets signing postgres registries \
+    checkpoint buffer dead_letter ledger limits admin status_token deploy_token recovery_token";
 
 /// A sink's configuration file.
 #[derive(Debug, serde::Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, expecting = "a table")]
-#[expect(dead_code, reason = "the fields of type `OfOperator` are only refused")]
 pub(super) struct SinkFile {
     /// With 2, the sink by default watches an unproved key, follows schema changes and waits for a
     /// failing view. Default: 1.
@@ -70,40 +59,6 @@ pub(super) struct SinkFile {
     #[serde(default)]
     #[schemars(with = "AnyTable")]
     sink: toml::Table,
-    #[schemars(skip)]
-    sink_id: Option<OfOperator>,
-    #[schemars(skip)]
-    materialize: Option<OfOperator>,
-    #[schemars(skip)]
-    grants: Option<OfOperator>,
-    #[schemars(skip)]
-    capabilities: Option<OfOperator>,
-    #[schemars(skip)]
-    secrets: Option<OfOperator>,
-    #[schemars(skip)]
-    signing: Option<OfOperator>,
-    #[schemars(skip)]
-    postgres: Option<OfOperator>,
-    #[schemars(skip)]
-    registries: Option<OfOperator>,
-    #[schemars(skip)]
-    checkpoint: Option<OfOperator>,
-    #[schemars(skip)]
-    buffer: Option<OfOperator>,
-    #[schemars(skip)]
-    dead_letter: Option<OfOperator>,
-    #[schemars(skip)]
-    ledger: Option<OfOperator>,
-    #[schemars(skip)]
-    limits: Option<OfOperator>,
-    #[schemars(skip)]
-    admin: Option<OfOperator>,
-    #[schemars(skip)]
-    status_token: Option<OfOperator>,
-    #[schemars(skip)]
-    deploy_token: Option<OfOperator>,
-    #[schemars(skip)]
-    recovery_token: Option<OfOperator>,
 }
 
 fn yes() -> bool {
@@ -156,7 +111,13 @@ impl Tenant {
 impl SinkFile {
     /// Reads the file of a sink.
     pub fn read(file: &File) -> Result<Self, ConfigError> {
-        parse::read(&file.text, &file.path)
+        parse::read(&file.text, &file.path).map_err(|error| match error {
+            ConfigError::Field { field, .. } if OF_OPERATOR.split(' ').any(|it| it == field) => {
+                let message = "only the operator can set this, in the tenant's settings; remove it";
+                file.invalid(&field, message)
+            }
+            error => error,
+        })
     }
 
     /// The sink with all its settings, from its own file and its tenant.
