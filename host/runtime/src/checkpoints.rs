@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use mz_sink_checkpoints::{Checkpoints, FileCheckpoint, PostgresCheckpoint};
 use mz_sink_config::{CheckpointStore, Config};
-use mz_sink_connect::{ConnectOptions, Names};
 use mz_sink_driver::{Checkpointed, Keeper, LeaseTerms};
 use mz_sink_protocol::delivery::DeliveryMode;
 use mz_sink_protocol::other_rows::{self, OtherRows};
 use mz_sink_protocol::types::{Envelope, Guarantee};
 use mz_sink_sandbox::Inspection;
 
+use crate::deployment::connect_options;
 use crate::failure::Failure;
 use crate::{config_schema, load, previous_rows};
 
@@ -96,13 +96,7 @@ pub(crate) fn open(config: &Config, place: &CheckpointStore) -> Result<Checkpoin
     if let Some(table) = place.materialize_table() {
         let (sink_id, cluster) = (config.sink_id.clone(), config.materialize.cluster.clone());
         let config = config.clone();
-        let connect = Arc::new(move || {
-            let password = config
-                .materialize_password()
-                .map_err(|error| error.to_string())?;
-            ConnectOptions::parse(Names::materialize(), &config.materialize.url, password)
-                .map_err(|error| error.to_string())
-        });
+        let connect = Arc::new(move || connect_options(&config).map_err(|it| it.to_string()));
         let store = PostgresCheckpoint::in_materialize(sink_id, &table, cluster, connect);
         return Ok(Checkpoints::Postgres(Box::new(store)));
     }
