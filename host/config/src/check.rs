@@ -50,7 +50,7 @@ pub(super) fn check(config: &Config) -> Result<(), Wrong> {
     check_commit(config)?;
     check_digest(config)?;
     for (name, connection) in &config.postgres {
-        let checked = connection.check(&config.secret_sources);
+        let checked = connection.check();
         checked.map_err(|(field, message)| (format!("postgres.{name}.{field}"), message))?;
     }
     let check_store = |field: &str, connection: Option<&String>| match connection {
@@ -70,7 +70,7 @@ pub(super) fn check(config: &Config) -> Result<(), Wrong> {
         check_store("dead_letter.store", Some(&store.connection))?;
     }
     for (name, registry) in &config.registries {
-        let checked = registry.check(&config.secret_sources);
+        let checked = registry.check();
         checked.map_err(|(field, message)| (format!("registries.{name}.{field}"), message))?;
     }
     check_secrets(config)
@@ -78,35 +78,24 @@ pub(super) fn check(config: &Config) -> Result<(), Wrong> {
 
 /// Checks who uses the secrets, and where they may go.
 fn check_secrets(config: &Config) -> Result<(), Wrong> {
-    for (name, rule) in &config.signing {
-        for (field, secret) in rule.secrets() {
-            secrets::check_of_host(secret, &config.secret_sources)
-                .map_err(|message| (format!("signing.{name}.{field}"), message))?;
-        }
-        check_hosts(&format!("signing.{name}.hosts"), &rule.hosts, config)?;
+    config.grants.check()?;
+    for (field, secret) in config.host_secrets() {
+        let checked = secrets::check_of_host(secret, &config.secret_sources);
+        checked.map_err(|message| (field, message))?;
     }
-    for (name, rule) in &config.identity_rules {
-        if let Some(secret) = rule.secret() {
-            secrets::check_of_host(secret, &config.secret_sources)
-                .map_err(|message| (format!("signing.{name}.identity.secret"), message))?;
-        }
-        check_hosts(&format!("signing.{name}.hosts"), &rule.hosts, config)?;
-    }
-    for (field, secret) in config.capabilities.secrets() {
-        secrets::check_of_host(secret, &config.secret_sources)
-            .map_err(|message| (field, message))?;
+    let of_keys = config.signing.iter().map(|(name, it)| (name, &it.hosts));
+    let identities = config.identity_rules.iter();
+    for (name, hosts) in of_keys.chain(identities.map(|(name, it)| (name, &it.hosts))) {
+        check_hosts(&format!("signing.{name}.hosts"), hosts, config)?;
     }
     check_shared_keys(config)?;
-    config.grants.check(&config.secret_sources)?;
-    let of_host = config.host_secrets();
     for (name, secret) in &config.secret_sources {
-        secret
-            .check()
-            .map_err(|message| (format!("secrets.{name}"), message))?;
-        if !of_host.contains(name) {
-            let hosts = secret.hosts.as_deref().unwrap_or_default();
-            check_hosts(&format!("secrets.{name}.hosts"), hosts, config)?;
-        }
+        let checked = secret.check();
+        checked.map_err(|message| (format!("secrets.{name}"), message))?;
+    }
+    for (name, secret) in config.secrets_for_sink() {
+        let hosts = secret.hosts.as_deref().unwrap_or_default();
+        check_hosts(&format!("secrets.{name}.hosts"), hosts, config)?;
     }
     Ok(())
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
     Config, ConfigError, FileVersion, IdentityRule, Materialize, PostgresConnection, Registry,
-    SecretValue, SigningRule, postgres, secrets,
+    SecretSource, SecretValue, postgres, secrets,
 };
 
 impl Config {
@@ -58,26 +58,44 @@ impl Config {
         &self,
         mut read: impl FnMut(&str) -> Result<String, ConfigError>,
     ) -> Result<Vec<SecretValue>, ConfigError> {
-        let of_host = self.host_secrets();
-        let sources = self.secret_sources.iter();
+        let sources = self.secrets_for_sink();
         sources
-            .filter(|(name, _)| !of_host.contains(name))
             .map(|(name, source)| Ok(source.bound(name, read(name)?)))
             .collect()
     }
 
-    /// The secrets that the host uses itself. A sink cannot send them over HTTP.
-    pub(crate) fn host_secrets(&self) -> BTreeSet<&String> {
-        let postgres = self.postgres.values().flat_map(PostgresConnection::secrets);
-        let signing = self.signing.values().flat_map(SigningRule::secrets);
-        let mut names: BTreeSet<_> = postgres.chain(signing).map(|(_, name)| name).collect();
-        let (identities, capabilities) =
-            (self.identity_rules.values(), self.capabilities.secrets());
-        names.extend(identities.filter_map(IdentityRule::secret));
-        names.extend(capabilities.into_iter().map(|(_, name)| name));
-        names.extend(self.registries.values().flat_map(|it| &it.password_secret));
-        names.extend(self.grants.proxy.iter().flat_map(|it| &it.password_secret));
-        names
+    /// The secrets that the sink can send over HTTP: all but those of the host.
+    pub(crate) fn secrets_for_sink(&self) -> impl Iterator<Item = (&String, &SecretSource)> {
+        let of_host = BTreeSet::from_iter(self.host_secrets().into_iter().map(|(_, name)| name));
+        let sources = self.secret_sources.iter();
+        sources.filter(move |(name, _)| !of_host.contains(name))
+    }
+
+    /// Each setting that names a secret which the host uses itself, with the name of that secret.
+    pub(crate) fn host_secrets(&self) -> Vec<(String, &String)> {
+        let mut all = Vec::new();
+        let mut add = |field: String, secret| all.extend(Some(field).zip(secret));
+        for (name, it) in &self.postgres {
+            let (url, password) = (it.url_secret.as_ref(), it.password_secret.as_ref());
+            add(format!("postgres.{name}.url_secret"), url);
+            add(format!("postgres.{name}.password_secret"), password);
+        }
+        for (name, it) in &self.registries {
+            let password = it.password_secret.as_ref();
+            add(format!("registries.{name}.password_secret"), password);
+        }
+        for (name, rule) in &self.signing {
+            for (field, secret) in rule.secrets() {
+                add(format!("signing.{name}.{field}"), Some(secret));
+            }
+        }
+        for (name, rule) in &self.identity_rules {
+            add(format!("signing.{name}.identity.secret"), rule.secret());
+        }
+        let proxy = self.grants.proxy.as_ref();
+        let password = proxy.and_then(|it| it.password_secret.as_ref());
+        add("grants.proxy.password_secret".into(), password);
+        [all, self.capabilities.secrets()].concat()
     }
 
     /// The versions of all files with secrets. If they are others than before, some may have changed.

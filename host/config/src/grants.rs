@@ -1,6 +1,5 @@
 //! What a sink may reach.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
 
@@ -10,7 +9,6 @@ use serde::de::value::MapAccessDeserializer;
 use serde::de::{Deserializer, Error, MapAccess, Visitor};
 
 use super::rate::HttpRate;
-use super::secrets::{SecretSource, check_of_host};
 
 /// What the sink may reach.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -65,24 +63,19 @@ impl Grants {
     }
 
     /// Validates the section. The error is the field and what is wrong with it.
-    pub(super) fn check(
-        &self,
-        secrets: &BTreeMap<String, SecretSource>,
-    ) -> Result<(), (String, String)> {
+    pub(super) fn check(&self) -> Result<(), (String, String)> {
         if !self.http_private.is_empty() {
             let message = "is now set per server; use `http = [{ url = \"https://...\", \
                            private = [\"...\"] }]` in [grants]";
             return Err(("grants.http_private".into(), message.into()));
         }
-        let Some(proxy) = &self.proxy else {
-            return Ok(());
-        };
-        let checked = match (&proxy.username, &proxy.password_secret) {
-            (None, None) => Ok(()),
-            (Some(_), Some(name)) => check_of_host(name, secrets),
-            _ => Err("must be set together with username; set both or neither".into()),
-        };
-        checked.map_err(|message| ("grants.proxy.password_secret".into(), message))
+        match &self.proxy {
+            Some(proxy) if proxy.username.is_some() != proxy.password_secret.is_some() => {
+                let message = "must be set together with username; set both or neither";
+                Err(("grants.proxy.password_secret".into(), message.into()))
+            }
+            _ => Ok(()),
+        }
     }
 }
 

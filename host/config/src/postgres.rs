@@ -1,6 +1,5 @@
 //! The PostgreSQL connections that a sink may use.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use schemars::JsonSchema;
@@ -9,7 +8,6 @@ use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
 use super::error::Issue;
-use super::secrets::{SecretSource, check_of_host};
 use super::values::duration;
 
 /// A PostgreSQL connection, under the name that the sink uses for it.
@@ -60,21 +58,8 @@ impl std::fmt::Debug for PostgresConnection {
 }
 
 impl PostgresConnection {
-    /// The secrets that it names.
-    pub(super) fn secrets(&self) -> impl Iterator<Item = (&'static str, &String)> {
-        let url = self.url_secret.iter().map(|name| ("url_secret", name));
-        url.chain(
-            self.password_secret
-                .iter()
-                .map(|name| ("password_secret", name)),
-        )
-    }
-
     /// Checks what serde cannot see. The error is the field and what is wrong with it.
-    pub(super) fn check(
-        &self,
-        secrets: &BTreeMap<String, SecretSource>,
-    ) -> Result<(), (&'static str, String)> {
+    pub(super) fn check(&self) -> Result<(), (&'static str, String)> {
         match (&self.url, &self.url_secret) {
             (None, None) => {
                 let message = "is missing; add it, or name a secret with url_secret";
@@ -85,9 +70,6 @@ impl PostgresConnection {
                 return Err(("url_secret", message.into()));
             }
             _ => {}
-        }
-        for (field, name) in self.secrets() {
-            check_of_host(name, secrets).map_err(|message| (field, message))?;
         }
         for (field, value) in [
             ("statement_timeout", self.statement_timeout),

@@ -9,8 +9,6 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use url::Url;
 
-use super::secrets::{self, SecretSource};
-
 /// How the names of components in registries begin.
 const SCHEME: &str = "oci://";
 
@@ -174,10 +172,7 @@ impl Registry {
         (registry == image.registry && is_whole).then_some(begin.len())
     }
 
-    pub(super) fn check(
-        &self,
-        secrets: &BTreeMap<String, SecretSource>,
-    ) -> Result<(), (&'static str, String)> {
+    pub(super) fn check(&self) -> Result<(), (&'static str, String)> {
         self.place().map_err(|message| ("url", message))?;
         match (&self.username, &self.password_secret) {
             (Some(_), None) => Err((
@@ -188,11 +183,7 @@ impl Registry {
                 "username",
                 "is missing; it is required with password_secret".into(),
             )),
-            (_, None) => Ok(()),
-            (_, Some(name)) => {
-                let checked = secrets::check_of_host(name, secrets);
-                checked.map_err(|message| ("password_secret", message))
-            }
+            _ => Ok(()),
         }
     }
 }
