@@ -94,20 +94,17 @@ impl Serve {
 
     /// Fills in the folders. Relative ones start at the directory.
     pub(super) fn complete(&mut self, directory: &Path) {
-        let or = |path: &Path, default: &str| match path.as_os_str().is_empty() {
-            true => PathBuf::from(default),
-            false => path.to_owned(),
+        let or = |path: &Path, default: PathBuf| match path.as_os_str().is_empty() {
+            true => default,
+            false => directory.join(path),
         };
         self.admin.start_at(directory);
         if let Some(tls) = &mut self.tls {
             tls.cert_file = directory.join(&tls.cert_file);
             tls.key_file = directory.join(&tls.key_file);
         }
-        self.state_dir = directory.join(or(&self.state_dir, "state"));
-        self.cache_dir = match self.cache_dir.as_os_str().is_empty() {
-            true => self.state_dir.join("components"),
-            false => directory.join(&self.cache_dir),
-        };
+        self.state_dir = or(&self.state_dir, directory.join("state"));
+        self.cache_dir = or(&self.cache_dir, self.state_dir.join("components"));
     }
 }
 
