@@ -1,6 +1,6 @@
 //! The per-sink difference between two listings.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use mz_sink_config::tenants::{Listing, Origin, Setting, SinkName, TenantSink};
 use mz_sink_runtime::escape::one_line;
@@ -61,24 +61,18 @@ pub fn between(
 /// Two defaults are the same setting, even if they read differently: those that are paths contain
 /// the directory.
 fn settings(now: &[Setting], new: &[Setting]) -> Vec<(String, Option<String>, Option<String>)> {
-    let by_name = |settings: &[Setting]| -> BTreeMap<String, Setting> {
-        let pairs = settings.iter().map(|s| (s.name.clone(), s.clone()));
-        pairs.collect()
-    };
-    let (now, new) = (by_name(now), by_name(new));
-    let names: BTreeSet<_> = now.keys().chain(new.keys()).collect();
-    let mut different = Vec::new();
-    for name in names {
-        let (now, new) = (now.get(name), new.get(name));
-        let is_default = |setting: Option<&Setting>| {
-            setting.is_some_and(|setting| setting.origin == Origin::Default)
-        };
-        let value = |setting: Option<&Setting>| setting.map(|setting| setting.value.clone());
-        if value(now) != value(new) && !(is_default(now) && is_default(new)) {
-            different.push((name.clone(), value(now), value(new)));
+    let mut both: BTreeMap<_, [Option<&Setting>; 2]> = BTreeMap::new();
+    for (side, settings) in [now, new].into_iter().enumerate() {
+        for setting in settings {
+            both.entry(&setting.name).or_default()[side] = Some(setting);
         }
     }
-    different
+    let is_default = |it: &Option<&Setting>| it.is_some_and(|it| it.origin == Origin::Default);
+    let different = both.into_iter().filter_map(|(name, sides)| {
+        let [now, new] = sides.map(|side| side.map(|setting| setting.value.clone()));
+        (now != new && !sides.iter().all(is_default)).then(|| (name.clone(), now, new))
+    });
+    different.collect()
 }
 
 impl Change {

@@ -2,6 +2,7 @@
 //! columns of their queries tell.
 
 use std::collections::BTreeMap;
+use std::error::Error;
 use std::time::Duration;
 
 use mz_sink_config::{Config, SourceView};
@@ -86,12 +87,10 @@ async fn effect_of_query((now, current): Version<'_>, (new, proposed): Version<'
         // A proposal is not approved yet, so it must not choose a server or a password.
         let mut new = new.clone();
         new.materialize = now.materialize.clone();
-        let current = Deployment::with(current.clone(), now.clone())
-            .map_err(|error| error.text().to_owned())?;
-        let proposed =
-            Deployment::with(proposed.clone(), new).map_err(|error| error.text().to_owned())?;
-        let effect = check::effect_of_new_query(&current, &proposed).await;
-        effect.map_err(|error| error.to_string())
+        let current = Deployment::with(current.clone(), now.clone())?;
+        let proposed = Deployment::with(proposed.clone(), new)?;
+        let effect = check::effect_of_new_query(&current, &proposed).await?;
+        Ok::<_, Box<dyn Error + Send + Sync>>(effect)
     };
     let predicted = tokio::time::timeout(LOOKUP_TIMEOUT, predict).await;
     let predicted = predicted.unwrap_or_else(|_| Err("Materialize does not respond".into()));
