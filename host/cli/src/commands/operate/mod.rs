@@ -7,7 +7,6 @@ pub mod resnapshot;
 pub mod retire;
 mod stale;
 pub mod status;
-mod verification;
 
 use mz_sink_protocol::types::{CLOSED, Frontier};
 use mz_sink_runtime::{Deployment, Failure};

@@ -7,6 +7,7 @@ mod process;
 
 use std::time::Duration;
 
+use mz_sink_admin::LastVerification;
 use mz_sink_health::verdict::Process;
 use mz_sink_message::Audience;
 use mz_sink_runtime::last_run::LastRun;
@@ -16,7 +17,7 @@ use serde::Deserialize as _;
 use serde_json::json;
 
 use super::stale::{self, StaleCheck};
-use super::{last_failure, table, time, verification};
+use super::{last_failure, table, time};
 use crate::commands::chosen::ChosenSink;
 use crate::commands::component;
 use crate::commands::remote::{self, WorkerReport};
@@ -329,7 +330,7 @@ fn on_server(sink: &remote::ServedSink, arguments: &Arguments) -> Result<(), Fai
         };
         let mut rows = Vec::from_iter(worker.lag_ms.map(|ms| ("behind by", span(ms))));
         rows.extend(stale::row(stale));
-        rows.extend(verification::row(verified.as_ref()));
+        rows.extend(verified.as_ref().map(verified_row));
         rows.extend(worker_rows(&report, &audience));
         let facts = Sources::new(Some(&report), None, arguments.max_lag);
         let letters = letters.map_or_else(
@@ -362,6 +363,11 @@ fn on_server(sink: &remote::ServedSink, arguments: &Arguments) -> Result<(), Fai
         output::print(if arguments.json { "" } else { "\n" })?;
         std::thread::sleep(PAUSE);
     }
+}
+
+fn verified_row(last: &LastVerification) -> (&'static str, String) {
+    let time = output::time(last.time);
+    ("verified", format!("{time}: {}", one_line(&last.text)))
 }
 
 fn worker_rows(report: &WorkerReport, audience: &Audience) -> Vec<(&'static str, String)> {

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use mz_sink_admin::LastVerification;
 use mz_sink_driver::Standing;
+use mz_sink_message::plural::counted;
 use mz_sink_message::{Audience, Message, short_command};
 use mz_sink_protocol::catalog::CatalogError;
 use mz_sink_protocol::checkpoint::Checkpoint;
@@ -20,10 +21,10 @@ use serde_json::Value;
 
 use super::headline::Position;
 use super::json::{StatusJson, UnfinishedBatch, ViewJson};
-use super::worker_rows;
+use super::{verified_row, worker_rows};
 use crate::commands::operate::locations::Locations;
 use crate::commands::operate::stale::{self, StaleCheck};
-use crate::commands::operate::{table, time, verification};
+use crate::commands::operate::{table, time};
 use crate::commands::remote::WorkerReport;
 use crate::format::duration;
 use crate::output::{self, one_line};
@@ -222,17 +223,16 @@ impl<'a> Details<'a> {
         if let Some(gap) = Gap::last(found) {
             let length = Duration::from_millis(gap.upper.saturating_sub(gap.lower));
             let text = format!(
-                "{} until {} ({}); a {} wrote {} {}",
+                "{} until {} ({}); a {} wrote {}",
                 duration(length),
                 time(gap.upper),
                 gap.cause,
                 if gap.resync { "resync" } else { "snapshot" },
-                gap.rows,
-                if gap.rows == 1 { "row" } else { "rows" },
+                counted(gap.rows, "row", "rows"),
             );
             rows.push(("last gap", one_line(&text)));
         }
-        rows.extend(verification::row(self.last_verification().as_ref()));
+        rows.extend(self.last_verification().as_ref().map(verified_row));
         rows.extend(worker);
         let waiting = found.views.iter().filter(|view| view.needs_snapshot);
         let waiting: Vec<_> = waiting.map(|view| view.name.as_str()).collect();
