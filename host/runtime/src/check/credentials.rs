@@ -19,23 +19,18 @@ pub(super) async fn check(sink: &mut impl ReadBack) -> Finding {
         Ok(None) => return Finding::skipped(CHECK, "", "the sink has no `list` to test them with"),
         Err(error) => error,
     };
-    match &error {
-        SinkError::Permanent(failure)
-        | SinkError::Retryable(failure)
-        | SinkError::Unknown(failure)
-            if AUTH_ERROR_CODES.contains(&failure.code.as_str()) =>
-        {
-            check::failed(CHECK, "", &SessionError::of_sink("list", error))
-        }
-        SinkError::Permanent(failure)
-        | SinkError::Retryable(failure)
-        | SinkError::Unknown(failure)
-        | SinkError::Trapped(failure)
-        | SinkError::Limit(failure) => {
-            let code = &failure.code;
-            let why = format!("`list` failed with {code}, which it may do before the first write");
-            Finding::skipped(CHECK, "", why)
-        }
-        _ => Finding::skipped(CHECK, "", "`list` failed"),
+    let (SinkError::Permanent(failure)
+    | SinkError::Retryable(failure)
+    | SinkError::Unknown(failure)
+    | SinkError::Trapped(failure)
+    | SinkError::Limit(failure)) = &error
+    else {
+        return Finding::skipped(CHECK, "", "`list` failed");
+    };
+    let code = failure.code.as_str();
+    if AUTH_ERROR_CODES.contains(&code) {
+        return check::failed(CHECK, "", &SessionError::of_sink("list", error));
     }
+    let why = format!("`list` failed with {code}, which it may do before the first write");
+    Finding::skipped(CHECK, "", why)
 }
