@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
     Config, ConfigError, FileVersion, IdentityRule, Materialize, PostgresConnection, Registry,
-    SecretSource, SecretValue, postgres, secrets,
+    SecretSource, SecretValue, SigningScheme, postgres, secrets,
 };
 
 impl Config {
@@ -85,8 +85,16 @@ impl Config {
             add(format!("registries.{name}.password_secret"), password);
         }
         for (name, rule) in &self.signing {
-            for (field, secret) in rule.secrets() {
-                add(format!("signing.{name}.{field}"), Some(secret));
+            add(format!("signing.{name}.secret"), Some(&rule.secret));
+            if let SigningScheme::AwsV4 {
+                access_key_secret: id,
+                session_token_secret: token,
+                ..
+            } = &rule.scheme
+            {
+                add(format!("signing.{name}.access_key_secret"), Some(id));
+                let field = format!("signing.{name}.session_token_secret");
+                add(field, token.as_ref());
             }
         }
         for (name, rule) in &self.identity_rules {

@@ -213,23 +213,3 @@ impl Written {
         AnyRule::Identity(IdentityRule { hosts, cloud })
     }
 }
-
-impl SigningRule {
-    /// The secrets that it names, with their settings.
-    pub(super) fn secrets(&self) -> impl Iterator<Item = (&'static str, &String)> {
-        let more = match &self.scheme {
-            SigningScheme::AwsV4 {
-                access_key_secret,
-                session_token_secret,
-                ..
-            } => [
-                Some(("access_key_secret", access_key_secret)),
-                session_token_secret
-                    .as_ref()
-                    .map(|name| ("session_token_secret", name)),
-            ],
-            _ => [None, None],
-        };
-        std::iter::once(("secret", &self.secret)).chain(more.into_iter().flatten())
-    }
-}
