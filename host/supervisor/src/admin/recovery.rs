@@ -26,24 +26,19 @@ impl SinkOperations {
         let record = self.fleet.get(&name);
         let is_snapshot = matches!(command, Command::Resnapshot(_) | Command::AcceptEnvironment);
         let sink = self.admit(&name, is_snapshot)?;
-        let mut _held = None;
         // The previous version must not take the snapshot that is meant for the refused one.
-        if let Some(record) = record
-            .clone()
-            .filter(|record| is_snapshot && record.rollout().failed.is_some())
-        {
-            _held = Some(HoldGuard::stop(record).await?);
-        }
+        let mut needs_stop = is_snapshot && record.iter().any(|it| it.rollout().failed.is_some());
         if let Command::Discard(_) | Command::Replay { dry_run: false, .. } = command {
             if self.execute(sink.clone(), Command::ListDeadLetters).await? == json!([]) {
                 return Ok(json!({ "message": NO_DEAD_LETTERS }));
             }
             // A worker locks its dead-letter file, but not a table.
-            let record = record.clone();
-            if let Some(record) = record.filter(|_| sink.config.dead_letter_store.is_none()) {
-                _held = Some(HoldGuard::stop(record).await?);
-            }
+            needs_stop = sink.config.dead_letter_store.is_none();
         }
+        let _held = match record.clone().filter(|_| needs_stop) {
+            Some(record) => Some(HoldGuard::stop(record).await?),
+            None => None,
+        };
         let mut result = self.execute(sink, command).await?;
         if !is_snapshot {
             return Ok(result);
