@@ -136,8 +136,8 @@ impl Drop for Busy {
     }
 }
 
-/// No step under these locks can leave the content half changed.
-fn lock<T>(content: &Mutex<T>) -> MutexGuard<'_, T> {
+/// Ignores poisoning, because no step under the locks of this crate can leave their content half changed.
+pub(crate) fn lock<T>(content: &Mutex<T>) -> MutexGuard<'_, T> {
     content.lock().unwrap_or_else(PoisonError::into_inner)
 }
 

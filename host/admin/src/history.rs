@@ -1,13 +1,14 @@
 //! The recent lag and throughput of each sink, so that the page opens with its charts filled.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, UNIX_EPOCH};
 
 use serde::Serialize;
 use utoipa::ToSchema;
 
 use crate::access::Scope;
+use crate::audit::lock;
 use crate::fleet::Fleet;
 use crate::record::{Name, Record};
 use crate::status::{lag, seen};
@@ -101,7 +102,7 @@ impl History {
     }
 
     fn sample(&self, fleet: &Fleet, now: u64) {
-        let mut all = self.samples();
+        let mut all = lock(&self.0);
         let elapsed = now.saturating_sub(*all.times.back().unwrap_or(&0));
         // The wall clock can step back.
         let seconds = Duration::from_millis(elapsed).max(STEP).as_secs_f32();
@@ -135,7 +136,7 @@ impl History {
             let recent = samples.range(samples.len().saturating_sub(RECENT_SAMPLES)..);
             recent.filter_map(|sample| sample.lag_ms()).collect()
         };
-        let all = self.samples();
+        let all = lock(&self.0);
         let visible = all.sinks.iter().filter(|(name, _)| scope.has(name));
         visible
             .map(|(name, series)| (name.to_string(), recent(series)))
@@ -151,7 +152,7 @@ impl History {
             message: event.message.into(),
             count: event.count,
         });
-        let all = self.samples();
+        let all = lock(&self.0);
         let samples = all.sinks.get(&sink.name).map(|Series { samples, .. }| {
             let times = all.times.range(all.times.len() - samples.len()..);
             let samples = times.zip(samples).map(|(time, sample)| SampleResponse {
@@ -165,10 +166,6 @@ impl History {
             samples: samples.unwrap_or_default(),
             events: events.collect(),
         }
-    }
-
-    fn samples(&self) -> MutexGuard<'_, Samples> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 use std::fmt::{Debug, Write as _};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use mz_sink_message::excerpt::{MAX_MESSAGE, excerpt};
@@ -14,6 +14,8 @@ use tracing::{Event, Subscriber};
 use tracing_subscriber::Layer;
 use tracing_subscriber::layer::Context;
 use utoipa::ToSchema;
+
+use crate::audit::lock;
 
 /// Lines that are kept.
 const LINES: usize = 2000;
@@ -75,7 +77,7 @@ impl RecentLog {
         most: usize,
         is_wanted: impl Fn(&Line) -> bool,
     ) -> (Vec<Arc<TypedLine>>, broadcast::Receiver<Arc<TypedLine>>) {
-        let kept = self.kept();
+        let kept = lock(&self.kept);
         // Nothing comes between the two, because the lock is held.
         let news = self.news.subscribe();
         let wanted = kept
@@ -90,7 +92,7 @@ impl RecentLog {
 
     fn add(&self, line: Line, parts: Option<Message>) {
         let line = Arc::new(TypedLine { line, parts });
-        let mut kept = self.kept();
+        let mut kept = lock(&self.kept);
         kept.bytes += line.line.text.len();
         kept.lines.push_back(line.clone());
         while kept.lines.len() > LINES || kept.bytes > BYTES {
@@ -101,11 +103,6 @@ impl RecentLog {
         }
         // Most of the time, nobody looks.
         let _ = self.news.send(line);
-    }
-
-    /// A panic cannot leave the content half changed.
-    fn kept(&self) -> MutexGuard<'_, Kept> {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -1,7 +1,7 @@
 //! Which version of a sink its commands use.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use mz_sink_admin::Record;
 use mz_sink_config::ConfigError;
@@ -9,6 +9,7 @@ use mz_sink_config::tenants::{Listing, SinkName, TenantSink};
 use mz_sink_runtime::deployment::LoadedComponent;
 
 use crate::env;
+use crate::resources::lock;
 
 /// A configuration, with its component if that is loaded. Its file may have been replaced since.
 pub type Version = (Arc<TenantSink>, Option<LoadedComponent>);
@@ -52,14 +53,9 @@ struct Known {
 pub struct Versions(Mutex<Known>);
 
 impl Versions {
-    /// Ignores poisoning, because a panic cannot leave the content half changed.
-    fn known(&self) -> MutexGuard<'_, Known> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Takes the desired versions and the grants from a listing.
     pub fn update(&self, listing: &Listing) {
-        let known = &mut *self.known();
+        let known = &mut *lock(&self.0);
         known
             .desired
             .retain(|name, _| listing.sinks.contains_key(name));
@@ -78,7 +74,7 @@ impl Versions {
 
     /// Notes a worker before it runs.
     pub fn start(&self, name: &SinkName, version: Version, record: Arc<Record>) {
-        let mut known = self.known();
+        let mut known = lock(&self.0);
         let started = Started {
             previous: known.started.get(name).and_then(Started::running),
             initial: position(&record),
@@ -90,7 +86,7 @@ impl Versions {
 
     /// Notes that no earlier version will run again.
     pub fn forget(&self, name: &SinkName) {
-        self.known().started.remove(name);
+        lock(&self.0).started.remove(name);
     }
 
     /// The running version, or else the desired one, with the tenant's current grants.
@@ -99,7 +95,7 @@ impl Versions {
         name: &SinkName,
         wants_desired: bool,
     ) -> Option<Result<Version, ConfigError>> {
-        let known = self.known();
+        let known = lock(&self.0);
         let desired = known.desired.get(name)?;
         let regrant = |(sink, loaded): Version| {
             let sink = known.tenants.with_present_grants(name, &sink, env)?;

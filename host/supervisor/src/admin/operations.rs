@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use mz_sink_admin::recovery::{Command, CommandResult};
 use mz_sink_admin::{Fleet, Name, Operations, Problem, Record, Upload, Work};
@@ -15,7 +15,7 @@ use tokio::sync::watch;
 
 use crate::deploy::{Deployer, remove_optional};
 use crate::names::{pause_file, sink_name};
-use crate::resources::SharedResources;
+use crate::resources::{SharedResources, lock};
 use crate::source::SinkCatalog;
 
 /// What is needed to open a sink beside its worker.
@@ -64,7 +64,7 @@ impl SinkOperations {
     /// Replaces all sinks; `None` keeps a sink's previous specification. Also rereads the pause
     /// files, which another process may have changed.
     pub fn set(&self, sinks: impl Iterator<Item = (Name, Option<SinkSpec>)>) {
-        let mut known = self.sinks();
+        let mut known = lock(&self.sinks);
         let before = std::mem::take(&mut *known);
         for (name, sink) in sinks {
             let sink = sink.map(Arc::new).or_else(|| before.get(&name).cloned());
@@ -78,7 +78,7 @@ impl SinkOperations {
 
     /// Returns each sink of this process that has had a valid configuration.
     pub(crate) fn all(&self) -> Vec<(Arc<Record>, Arc<SinkSpec>)> {
-        let sinks = self.sinks();
+        let sinks = lock(&self.sinks);
         let known =
             |(name, spec): (&Name, &Arc<SinkSpec>)| Some((self.fleet.get(name)?, spec.clone()));
         sinks.iter().filter_map(known).collect()
@@ -94,11 +94,6 @@ impl SinkOperations {
         self.ends.send_replace(true);
     }
 
-    /// Ignores poisoning, because a panic cannot leave the map half changed.
-    fn sinks(&self) -> MutexGuard<'_, BTreeMap<Name, Arc<SinkSpec>>> {
-        self.sinks.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn deployer(&self) -> Result<&Deployer, Problem> {
         self.deployer.as_ref().ok_or_else(Problem::no_uploads)
     }
@@ -107,7 +102,7 @@ impl SinkOperations {
     /// for. Either has the tenant's current grants and quotas.
     pub(super) fn admit(&self, name: &Name, wants_desired: bool) -> Result<Arc<SinkSpec>, Problem> {
         let Some(resources) = &self.resources else {
-            return self.sinks().get(name).cloned().ok_or_else(unusable);
+            return lock(&self.sinks).get(name).cloned().ok_or_else(unusable);
         };
         let name = sink_name(name);
         let elsewhere = || Some(Ok((Arc::new(self.catalog.as_ref()?.get(&name)?), None)));
@@ -128,7 +123,7 @@ impl SinkOperations {
 
     /// Makes the commands of a single sink use the component that its worker has loaded.
     pub fn set_loaded(&self, name: &Name, loaded: LoadedComponent) {
-        if let Some(sink) = self.sinks().get_mut(name) {
+        if let Some(sink) = lock(&self.sinks).get_mut(name) {
             Arc::make_mut(sink).loaded = Some(loaded);
         }
     }
@@ -159,7 +154,7 @@ impl Operations for SinkOperations {
     fn pause(&self, sink: &Record, is_paused: bool) -> Result<bool, Problem> {
         // Hold the lock throughout, so that `set` sees the pause file and the record change
         // together.
-        let sinks = self.sinks();
+        let sinks = lock(&self.sinks);
         let deployed = sinks.get(&sink.name).ok_or_else(unusable)?;
         if deployed.is_pause_declared {
             let text =

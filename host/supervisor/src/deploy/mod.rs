@@ -15,7 +15,7 @@ mod undeployed;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use mz_sink_admin::recovery::ActionError;
 use mz_sink_admin::{Fleet, Name, Problem, Record, Upload};
@@ -31,7 +31,7 @@ use crate::env;
 use crate::failure_cleanup::folder_of;
 use crate::launcher::Launcher;
 use crate::names::{PAUSED, sink_name};
-use crate::resources::SharedResources;
+use crate::resources::{SharedResources, lock};
 use crate::shard::Shard;
 use crate::source::WritableDirectory;
 use files::SinkFiles;
@@ -68,13 +68,11 @@ impl Deployer {
     /// Takes the tenants' upload limits and grants from a listing.
     pub fn update(&self, listing: &Listing) {
         self.undeployed.update(listing);
-        let limits = self.max_component_bytes.lock();
-        *limits.unwrap_or_else(PoisonError::into_inner) = listing.max_component_bytes();
+        *lock(&self.max_component_bytes) = listing.max_component_bytes();
     }
 
     pub fn max_component_bytes(&self, tenant: &str) -> Result<u64, Problem> {
-        let limits = self.max_component_bytes.lock();
-        let limits = limits.unwrap_or_else(PoisonError::into_inner);
+        let limits = lock(&self.max_component_bytes);
         limits.get(tenant).copied().ok_or_else(|| {
             let text = "there is no such tenant, or its file in `tenants` has an error";
             Problem::bad_request("config", text)

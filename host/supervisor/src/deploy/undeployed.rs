@@ -4,7 +4,7 @@
 //! tenant's file changes or disappears, which covers revoked objects and a new tenant of the same name.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 
 use mz_sink_admin::Name;
 use mz_sink_config::tenants::Listing;
@@ -12,6 +12,7 @@ use mz_sink_runtime::last_failure::LastFailure;
 use serde_json::{Value, json};
 
 use crate::names::sink_name;
+use crate::resources::lock;
 
 #[derive(Default)]
 struct State {
@@ -25,13 +26,9 @@ struct State {
 pub(super) struct UndeployedFailures(Mutex<State>);
 
 impl UndeployedFailures {
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Keeps a failure, unless the grants have changed since `listing`, with which the sink ran.
     pub(super) fn insert(&self, name: &Name, listing: &Listing, failure: LastFailure) {
-        let mut state = self.state();
+        let mut state = lock(&self.0);
         let grants = listing.grants().remove(&name.tenant).flatten();
         if grants.is_some() && state.grants.get(&name.tenant) == Some(&grants) {
             let entry = (name.clone(), failure);
@@ -40,7 +37,7 @@ impl UndeployedFailures {
     }
 
     pub(super) fn update(&self, listing: &Listing) {
-        let state = &mut *self.state();
+        let state = &mut *lock(&self.0);
         let before = std::mem::replace(&mut state.grants, listing.grants());
         state.entries.retain(|tenant, (name, _)| {
             state.grants.get(tenant) == before.get(tenant)
@@ -49,11 +46,11 @@ impl UndeployedFailures {
     }
 
     pub(super) fn remove(&self, name: &Name) {
-        self.state().entries.retain(|_, (sink, _)| sink != name);
+        lock(&self.0).entries.retain(|_, (sink, _)| sink != name);
     }
 
     pub(super) fn get(&self, name: &Name) -> Option<Value> {
-        let state = self.state();
+        let state = lock(&self.0);
         let (sink, failure) = state.entries.get(&name.tenant)?;
         (sink == name).then(|| json!(failure))
     }
