@@ -6,6 +6,7 @@ use mz_sink_preflight::Finding;
 pub use mz_sink_preflight::Level;
 use tempfile::TempDir;
 
+use crate::check::severity;
 use crate::{Deployment, Failure, grants, machine, route};
 
 /// Moves a tenant's checkpoint file into a temporary folder, which stands in for the one that `serve`
@@ -26,11 +27,7 @@ pub fn use_scratch_folder(config: &mut Config) -> Result<TempDir, Failure> {
 pub fn findings(deployment: &Deployment, ungranted: Level) -> Vec<Finding> {
     let config = &deployment.config;
     // `serve` starts a sink despite a problem that need not affect it.
-    let doubt = if config.is_served() {
-        Level::Warning
-    } else {
-        Level::Error
-    };
+    let doubt = severity(!config.is_served());
     let mut findings = grants::check(deployment, ungranted);
     let mut add = |check, level, text: String| findings.push(Finding::bad(check, "", level, text));
     let needed = deployment.spec().charged_connections(&deployment.session());

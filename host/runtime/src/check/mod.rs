@@ -20,6 +20,7 @@ use crate::capabilities::CAPABILITIES;
 use crate::deployment::Deployment;
 use crate::failure::Failure;
 pub use report::Report;
+pub(crate) use report::severity;
 
 /// Selects the preflight checks to skip. By default, all checks run.
 #[derive(Clone, Copy, Debug, Default)]

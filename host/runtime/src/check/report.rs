@@ -85,7 +85,7 @@ impl Report {
     }
 }
 
-pub(super) fn severity(is_error: bool) -> Level {
+pub(crate) fn severity(is_error: bool) -> Level {
     if is_error {
         Level::Error
     } else {
