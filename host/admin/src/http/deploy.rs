@@ -137,7 +137,8 @@ pub(super) async fn deploy(State(admin): State<Admin>, target: Target, request: 
 /// Deploy the version that the sink's last deployment or rollback replaced. It is checked and
 /// started like an upload.
 #[utoipa::path(post, path = "/api/v1/sinks/{tenant}/{sink}/rollback", tag = "actions",
-    params(SinkPath), responses(
+    params(SinkPath),
+    responses(
         (status = 200, body = Done),
         (status = 400, body = Problem, content_type = "application/problem+json", description = "The previous version exceeds the tenant's current grants; nothing was changed"),
         (status = 403, body = Problem, content_type = "application/problem+json"),

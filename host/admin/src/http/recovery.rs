@@ -149,7 +149,8 @@ impl Recoverable {
 
 /// List the rows of a sink that did not reach its target.
 #[utoipa::path(get, path = "/api/v1/sinks/{tenant}/{sink}/dead-letters", tag = "sinks",
-    params(SinkPath), responses(
+    params(SinkPath),
+    responses(
         (status = 200, body = Vec<DeadLetterSummary>),
         (status = 409, body = Problem, content_type = "application/problem+json", description = "The sink does not store dead letters"),
     ))]
@@ -220,7 +221,8 @@ pub(super) async fn last_failure(sink: Recoverable) -> Response {
 
 /// Write dead letters to the target after fixing their cause.
 #[utoipa::path(post, path = "/api/v1/sinks/{tenant}/{sink}/dead-letters/replay", tag = "actions",
-    params(SinkPath), request_body = ReplayOptions,
+    params(SinkPath),
+    request_body = ReplayOptions,
     responses((status = 200, body = ReplayReport), (status = 409, body = Problem, content_type = "application/problem+json")))]
 pub(super) async fn replay(sink: Recoverable, Body(options): Body<ReplayOptions>) -> Response {
     let ReplayOptions { ids, dry_run } = options;
@@ -232,7 +234,8 @@ pub(super) async fn replay(sink: Recoverable, Body(options): Body<ReplayOptions>
 
 /// Delete dead letters without delivering their rows.
 #[utoipa::path(post, path = "/api/v1/sinks/{tenant}/{sink}/dead-letters/discard", tag = "actions",
-    params(SinkPath), request_body = Letters,
+    params(SinkPath),
+    request_body = Letters,
     responses((status = 200, body = Done), (status = 409, body = Problem, content_type = "application/problem+json")))]
 pub(super) async fn discard(sink: Recoverable, Body(Letters { ids }): Body<Letters>) -> Response {
     let about = ids.join(" ");
@@ -242,7 +245,8 @@ pub(super) async fn discard(sink: Recoverable, Body(Letters { ids }): Body<Lette
 
 /// Take a new snapshot of views, and replace their rows in the target.
 #[utoipa::path(post, path = "/api/v1/sinks/{tenant}/{sink}/resnapshot", tag = "actions",
-    params(SinkPath), request_body = Views,
+    params(SinkPath),
+    request_body = Views,
     responses((status = 200, body = Done), (status = 409, body = Problem, content_type = "application/problem+json")))]
 pub(super) async fn resnapshot(sink: Recoverable, Body(request): Body<Views>) -> Response {
     let (about, command) = if !request.accept_environment {
@@ -258,7 +262,8 @@ pub(super) async fn resnapshot(sink: Recoverable, Body(request): Body<Views>) ->
 
 /// Compare the target with its views. Responds when the comparison has finished.
 #[utoipa::path(post, path = "/api/v1/sinks/{tenant}/{sink}/verify", tag = "actions",
-    params(SinkPath), request_body = VerifyOptions,
+    params(SinkPath),
+    request_body = VerifyOptions,
     responses((status = 200, body = Vec<ViewReport>), (status = 409, body = Problem, content_type = "application/problem+json")))]
 pub(super) async fn verify(sink: Recoverable, Body(options): Body<VerifyOptions>) -> Response {
     if options.sample <= 0.0 || options.sample > 100.0 {
@@ -283,7 +288,8 @@ pub(super) async fn verify(sink: Recoverable, Body(options): Body<VerifyOptions>
 
 /// Compare the target with its views, and rewrite the rows that differ.
 #[utoipa::path(post, path = "/api/v1/sinks/{tenant}/{sink}/repair", tag = "actions",
-    params(SinkPath), request_body = RepairOptions,
+    params(SinkPath),
+    request_body = RepairOptions,
     responses((status = 200, body = RepairReport), (status = 409, body = Problem, content_type = "application/problem+json")))]
 pub(super) async fn repair(sink: Recoverable, Body(options): Body<RepairOptions>) -> Response {
     let slot = sink.begin_comparison()?;

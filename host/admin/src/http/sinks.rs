@@ -53,7 +53,8 @@ pub(super) async fn one(Sink(sink): Sink) -> Json<StatusResponse> {
 /// The settings of a sink's current or last run, and the source of each. Secrets are not shown.
 /// Operators only.
 #[utoipa::path(get, path = "/api/v1/sinks/{tenant}/{sink}/settings", tag = "sinks",
-    params(SinkPath), responses(
+    params(SinkPath),
+    responses(
         (status = 200, body = Vec<Setting>),
         (status = 403, body = Problem, content_type = "application/problem+json"),
     ))]
