@@ -25,7 +25,7 @@ fn the_report_of_an_older_server_decides_the_state() {
         (json!({ "lag_ms": 90_000, "stale": { "text": "s is paused" } }), "behind", "s is paused", false),
         (json!({ "state": "snapshot", "lag_ms": null, "is_throttled": true }), "behind", "throttled", false),
         (json!({ "state": "snapshot", "lag_ms": null, "snapshot_rows": 1, "snapshot_total_rows": 2 }), "behind", "50%", false),
-        (json!({ "failures": 1, "last_error": error("c") }), "behind", "after an error: it broke", true),
+        (json!({ "failures": 1, "last_error": error("c") }), "behind", "the last attempt failed: it broke", true),
         (json!({ "last_error": error("object-dropped") }), "stuck", "it broke", false),
         (json!({ "lag_ms": 0, "last_error": error("object-dropped") }), "running", "up to date", true),
         (json!({ "stuck": stuck("failing"), "last_error": error("c") }), "stuck", "it broke", false),
