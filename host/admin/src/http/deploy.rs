@@ -15,11 +15,10 @@ use utoipa::ToSchema;
 
 use super::Admin;
 use super::actions::{Answer, Audited, Done};
-use super::caller::{Writer, name_in_path, require_private};
+use super::caller::{SinkPath, Writer, name_in_path, require_private};
 use crate::access::{Caller, Scope};
 use crate::operations::Upload;
 use crate::problem::Problem;
-use crate::record::Name;
 
 /// An upload must arrive within this time.
 const UPLOAD_TIMEOUT: Duration = Duration::from_secs(300);
@@ -82,8 +81,7 @@ impl FromRequestParts<Admin> for Target {
             let text = "a name must be 1 to 60 characters from A-Z a-z 0-9 _ -";
             return Err(Problem::bad_request("path", text));
         }
-        let sink_id = format!("{}.{}", name.tenant, name.sink);
-        Ok(Self(Audited::new(admin, caller, parts, name, sink_id)))
+        Ok(Self(Audited::new(admin, caller, parts, name)))
     }
 }
 
@@ -106,8 +104,7 @@ pub(super) async fn token(State(admin): State<Admin>, caller: Caller) -> Json<To
 
 /// Create or replace a sink. Responds once the sink has started. If it fails to start, the change
 /// is rolled back.
-#[utoipa::path(put, path = "/api/v1/sinks/{tenant}/{sink}", tag = "actions",
-    params(("tenant" = String, Path), ("sink" = String, Path)),
+#[utoipa::path(put, path = "/api/v1/sinks/{tenant}/{sink}", tag = "actions", params(SinkPath),
     request_body = Deployment,
     responses(
         (status = 200, body = Done),
@@ -120,16 +117,7 @@ pub(super) async fn deploy(State(admin): State<Admin>, target: Target, request: 
     let name = target.0.name.clone();
     let max_bytes = admin.operations.max_component_bytes(&name.tenant)?;
     // One upload per tenant bounds the memory, and keeps two of them from sharing the last slot.
-    let all_sinks = Name {
-        tenant: name.tenant.clone(),
-        sink: "*".into(),
-    };
-    let exclusive = admin.audit.begin(&all_sinks, "deploy").map_err(|_| {
-        Problem::conflict(
-            "busy",
-            "another upload for this tenant is in progress; try again when it finishes",
-        )
-    })?;
+    let exclusive = target.0.begin_for_tenant("upload")?;
     let upload = receive(request, max_bytes).await?;
     let digest = |bytes: &[u8]| format!("sha256:{}", hex::encode(Sha256::digest(bytes)));
     let component = upload.component.as_deref().map(digest);
@@ -149,7 +137,7 @@ pub(super) async fn deploy(State(admin): State<Admin>, target: Target, request: 
 /// Deploy the version that the sink's last deployment or rollback replaced. It is checked and
 /// started like an upload.
 #[utoipa::path(post, path = "/api/v1/sinks/{tenant}/{sink}/rollback", tag = "actions",
-    params(("tenant" = String, Path), ("sink" = String, Path)),
+    params(SinkPath),
     responses(
         (status = 200, body = Done),
         (status = 400, body = Problem, content_type = "application/problem+json", description = "The previous version exceeds the tenant's current grants; nothing was changed"),
@@ -169,8 +157,7 @@ pub(super) async fn rollback(State(admin): State<Admin>, target: Target) -> Answ
 
 /// Stop a sink and delete its configuration and component. Its target, checkpoint and dead letters
 /// are kept.
-#[utoipa::path(delete, path = "/api/v1/sinks/{tenant}/{sink}", tag = "actions",
-    params(("tenant" = String, Path), ("sink" = String, Path)),
+#[utoipa::path(delete, path = "/api/v1/sinks/{tenant}/{sink}", tag = "actions", params(SinkPath),
     responses(
         (status = 200, body = Done),
         (status = 403, body = Problem, content_type = "application/problem+json"),

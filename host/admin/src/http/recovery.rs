@@ -17,11 +17,10 @@ use utoipa::ToSchema;
 
 use super::Admin;
 use super::actions::{Audited, Done};
-use super::caller::{Body, name_in_path};
+use super::caller::{Body, SinkPath, name_in_path};
 use crate::access::{Caller, Scope};
 use crate::audit::Busy;
 use crate::problem::Problem;
-use crate::record::Name;
 use crate::recovery::{
     ActionError, Command, DeadLetterSummary, RepairOptions, RepairReport, ReplayReport,
     VerifyOptions, ViewReport,
@@ -75,15 +74,11 @@ impl FromRequestParts<Admin> for Visible {
         let name = name_in_path(parts).await?;
         let is_undeployed = parts.uri.path().ends_with("/failure")
             && admin.operations.undeployed_failure(&name).is_some();
-        let sink_id = match admin.fleet.get(&name) {
-            _ if !caller.scope.has(&name) => return Err(Problem::unknown_sink()),
-            Some(record) => record.sink_id.clone(),
-            None if is_undeployed || admin.operations.runs_elsewhere(&name) => {
-                format!("{}.{}", name.tenant, name.sink)
-            }
-            None => return Err(Problem::unknown_sink()),
-        };
-        Ok(Self(Audited::new(admin, caller, parts, name, sink_id)))
+        let exists = admin.fleet.get(&name).is_some() || admin.operations.runs_elsewhere(&name);
+        if !caller.scope.has(&name) || !(exists || is_undeployed) {
+            return Err(Problem::unknown_sink());
+        }
+        Ok(Self(Audited::new(admin, caller, parts, name)))
     }
 }
 
@@ -148,21 +143,13 @@ impl Recoverable {
 
     /// One comparison per tenant bounds the memory and the load on Materialize.
     fn begin_comparison(&self) -> Result<Busy, Problem> {
-        let slot = Name {
-            tenant: self.0.name.tenant.clone(),
-            sink: "*verify".into(),
-        };
-        self.0.admin.audit.begin(&slot, "verify").map_err(|_| {
-            let text =
-                "another `verify` for this tenant is in progress; try again when it finishes";
-            Problem::conflict("busy", text)
-        })
+        self.0.begin_for_tenant("`verify`")
     }
 }
 
 /// List the rows of a sink that did not reach its target.
 #[utoipa::path(get, path = "/api/v1/sinks/{tenant}/{sink}/dead-letters", tag = "sinks",
-    params(("tenant" = String, Path), ("sink" = String, Path)),
+    params(SinkPath),
     responses(
         (status = 200, body = Vec<DeadLetterSummary>),
         (status = 409, body = Problem, content_type = "application/problem+json", description = "The sink does not store dead letters"),
@@ -192,7 +179,7 @@ fn refuses_null_keys(headers: &HeaderMap) -> bool {
 
 /// Get a dead letter with its values. Requires a recovery token or the socket.
 #[utoipa::path(get, path = "/api/v1/sinks/{tenant}/{sink}/dead-letters/{id}", tag = "sinks",
-    params(("tenant" = String, Path), ("sink" = String, Path), ("id" = String, Path)),
+    params(SinkPath, ("id" = String, Path)),
     responses(
         (status = 200, body = Object),
         (status = 403, body = Problem, content_type = "application/problem+json"),
@@ -209,8 +196,7 @@ pub(super) async fn dead_letter(sink: Recoverable, Path(path): Path<DeadLetterPa
 
 /// Get the sink's last failure with the target's response, or `null`. Requires a recovery token or the
 /// socket.
-#[utoipa::path(get, path = "/api/v1/sinks/{tenant}/{sink}/failure", tag = "sinks",
-    params(("tenant" = String, Path), ("sink" = String, Path)),
+#[utoipa::path(get, path = "/api/v1/sinks/{tenant}/{sink}/failure", tag = "sinks", params(SinkPath),
     responses(
         (status = 200, body = Object),
         (status = 403, body = Problem, content_type = "application/problem+json"),
@@ -235,7 +221,7 @@ pub(super) async fn last_failure(sink: Recoverable) -> Response {
 
 /// Write dead letters to the target after fixing their cause.
 #[utoipa::path(post, path = "/api/v1/sinks/{tenant}/{sink}/dead-letters/replay", tag = "actions",
-    params(("tenant" = String, Path), ("sink" = String, Path)),
+    params(SinkPath),
     request_body = ReplayOptions,
     responses((status = 200, body = ReplayReport), (status = 409, body = Problem, content_type = "application/problem+json")))]
 pub(super) async fn replay(sink: Recoverable, Body(options): Body<ReplayOptions>) -> Response {
@@ -248,7 +234,7 @@ pub(super) async fn replay(sink: Recoverable, Body(options): Body<ReplayOptions>
 
 /// Delete dead letters without delivering their rows.
 #[utoipa::path(post, path = "/api/v1/sinks/{tenant}/{sink}/dead-letters/discard", tag = "actions",
-    params(("tenant" = String, Path), ("sink" = String, Path)),
+    params(SinkPath),
     request_body = Letters,
     responses((status = 200, body = Done), (status = 409, body = Problem, content_type = "application/problem+json")))]
 pub(super) async fn discard(sink: Recoverable, Body(Letters { ids }): Body<Letters>) -> Response {
@@ -259,7 +245,7 @@ pub(super) async fn discard(sink: Recoverable, Body(Letters { ids }): Body<Lette
 
 /// Take a new snapshot of views, and replace their rows in the target.
 #[utoipa::path(post, path = "/api/v1/sinks/{tenant}/{sink}/resnapshot", tag = "actions",
-    params(("tenant" = String, Path), ("sink" = String, Path)),
+    params(SinkPath),
     request_body = Views,
     responses((status = 200, body = Done), (status = 409, body = Problem, content_type = "application/problem+json")))]
 pub(super) async fn resnapshot(sink: Recoverable, Body(request): Body<Views>) -> Response {
@@ -276,7 +262,7 @@ pub(super) async fn resnapshot(sink: Recoverable, Body(request): Body<Views>) ->
 
 /// Compare the target with its views. Responds when the comparison has finished.
 #[utoipa::path(post, path = "/api/v1/sinks/{tenant}/{sink}/verify", tag = "actions",
-    params(("tenant" = String, Path), ("sink" = String, Path)),
+    params(SinkPath),
     request_body = VerifyOptions,
     responses((status = 200, body = Vec<ViewReport>), (status = 409, body = Problem, content_type = "application/problem+json")))]
 pub(super) async fn verify(sink: Recoverable, Body(options): Body<VerifyOptions>) -> Response {
@@ -302,7 +288,7 @@ pub(super) async fn verify(sink: Recoverable, Body(options): Body<VerifyOptions>
 
 /// Compare the target with its views, and rewrite the rows that differ.
 #[utoipa::path(post, path = "/api/v1/sinks/{tenant}/{sink}/repair", tag = "actions",
-    params(("tenant" = String, Path), ("sink" = String, Path)),
+    params(SinkPath),
     request_body = RepairOptions,
     responses((status = 200, body = RepairReport), (status = 409, body = Problem, content_type = "application/problem+json")))]
 pub(super) async fn repair(sink: Recoverable, Body(options): Body<RepairOptions>) -> Response {

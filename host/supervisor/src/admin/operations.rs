@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use mz_sink_admin::recovery::{Command, CommandResult};
-use mz_sink_admin::{DeadLetter, Fleet, Name, Operations, Problem, Record, Upload, Work};
+use mz_sink_admin::{Fleet, Name, Operations, Problem, Record, Upload, Work};
 use mz_sink_config::tenants::TenantSink;
 use mz_sink_config::{ComponentPlace, Config};
 use mz_sink_runtime::deployment::{Accounting, LoadedComponent};
@@ -15,7 +15,7 @@ use tokio::sync::watch;
 
 use crate::deploy::{Deployer, remove_optional};
 use crate::names::{pause_file, sink_name};
-use crate::resources::SharedResources;
+use crate::resources::{SharedResources, lock};
 use crate::source::SinkCatalog;
 
 /// What is needed to open a sink beside its worker.
@@ -64,7 +64,7 @@ impl SinkOperations {
     /// Replaces all sinks; `None` keeps a sink's previous specification. Also rereads the pause
     /// files, which another process may have changed.
     pub fn set(&self, sinks: impl Iterator<Item = (Name, Option<SinkSpec>)>) {
-        let mut known = self.sinks();
+        let mut known = lock(&self.sinks);
         let before = std::mem::take(&mut *known);
         for (name, sink) in sinks {
             let sink = sink.map(Arc::new).or_else(|| before.get(&name).cloned());
@@ -78,7 +78,7 @@ impl SinkOperations {
 
     /// Returns each sink of this process that has had a valid configuration.
     pub(crate) fn all(&self) -> Vec<(Arc<Record>, Arc<SinkSpec>)> {
-        let sinks = self.sinks();
+        let sinks = lock(&self.sinks);
         let known =
             |(name, spec): (&Name, &Arc<SinkSpec>)| Some((self.fleet.get(name)?, spec.clone()));
         sinks.iter().filter_map(known).collect()
@@ -94,29 +94,15 @@ impl SinkOperations {
         self.ends.send_replace(true);
     }
 
-    /// Ignores poisoning, because a panic cannot leave the map half changed.
-    fn sinks(&self) -> MutexGuard<'_, BTreeMap<Name, Arc<SinkSpec>>> {
-        self.sinks.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn deployer(&self) -> Result<&Deployer, Problem> {
         self.deployer.as_ref().ok_or_else(Problem::no_uploads)
-    }
-
-    pub(super) fn get(&self, name: &Name) -> Result<Arc<SinkSpec>, Problem> {
-        let local = self.sinks().get(name).cloned();
-        let elsewhere = || {
-            let sink = self.catalog.as_ref()?.get(&sink_name(name))?;
-            Some(Arc::new(deployed(&sink)))
-        };
-        local.or_else(elsewhere).ok_or_else(unusable)
     }
 
     /// The version that a command uses: the running one, or with `wants_desired` the one that a snapshot is
     /// for. Either has the tenant's current grants and quotas.
     pub(super) fn admit(&self, name: &Name, wants_desired: bool) -> Result<Arc<SinkSpec>, Problem> {
         let Some(resources) = &self.resources else {
-            return self.get(name);
+            return lock(&self.sinks).get(name).cloned().ok_or_else(unusable);
         };
         let name = sink_name(name);
         let elsewhere = || Some(Ok((Arc::new(self.catalog.as_ref()?.get(&name)?), None)));
@@ -137,17 +123,9 @@ impl SinkOperations {
 
     /// Makes the commands of a single sink use the component that its worker has loaded.
     pub fn set_loaded(&self, name: &Name, loaded: LoadedComponent) {
-        if let Some(sink) = self.sinks().get_mut(name) {
+        if let Some(sink) = lock(&self.sinks).get_mut(name) {
             Arc::make_mut(sink).loaded = Some(loaded);
         }
-    }
-
-    /// Runs a command whose result is a message.
-    fn message(&self, name: Name, command: Command) -> Work<'_> {
-        Box::pin(async move {
-            let done = self.run(name, command).await.map_err(|it| it.problem)?;
-            Ok(done["message"].as_str().unwrap_or_default().to_owned())
-        })
     }
 }
 
@@ -176,7 +154,7 @@ impl Operations for SinkOperations {
     fn pause(&self, sink: &Record, is_paused: bool) -> Result<bool, Problem> {
         // Hold the lock throughout, so that `set` sees the pause file and the record change
         // together.
-        let sinks = self.sinks();
+        let sinks = lock(&self.sinks);
         let deployed = sinks.get(&sink.name).ok_or_else(unusable)?;
         if deployed.is_pause_declared {
             let text =
@@ -219,27 +197,6 @@ impl Operations for SinkOperations {
     fn runs_elsewhere(&self, name: &Name) -> bool {
         let catalog = self.catalog.as_ref();
         catalog.is_some_and(|catalog| catalog.contains(&sink_name(name)))
-    }
-
-    fn resnapshot(&self, name: Name, views: Vec<String>) -> Work<'_> {
-        self.message(name, Command::Resnapshot(views))
-    }
-
-    fn dead_letters(&self, name: Name) -> Work<'_, Vec<DeadLetter>> {
-        Box::pin(async move {
-            let listed = self.run(name, Command::ListDeadLetters).await;
-            serde_json::from_value(listed.map_err(|it| it.problem)?)
-                .map_err(|error| Problem::failed("dead-letter", error))
-        })
-    }
-
-    fn replay(&self, name: Name, ids: Vec<String>) -> Work<'_> {
-        let dry_run = false;
-        self.message(name, Command::Replay { ids, dry_run })
-    }
-
-    fn discard(&self, name: Name, ids: Vec<String>) -> Work<'_> {
-        self.message(name, Command::Discard(ids))
     }
 }
 

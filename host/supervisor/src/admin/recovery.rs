@@ -8,7 +8,6 @@ use mz_sink_admin::{Name, Problem, Record};
 use mz_sink_message::setting;
 use mz_sink_runtime::escape::one_line;
 use mz_sink_runtime::{Failure, dead_letters};
-use mz_sink_sandbox::Engine;
 use serde_json::{Value, json};
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
@@ -27,24 +26,19 @@ impl SinkOperations {
         let record = self.fleet.get(&name);
         let is_snapshot = matches!(command, Command::Resnapshot(_) | Command::AcceptEnvironment);
         let sink = self.admit(&name, is_snapshot)?;
-        let mut _held = None;
         // The previous version must not take the snapshot that is meant for the refused one.
-        if let Some(record) = record
-            .clone()
-            .filter(|record| is_snapshot && record.rollout().failed.is_some())
-        {
-            _held = Some(HoldGuard::stop(record).await?);
-        }
+        let mut needs_stop = is_snapshot && record.iter().any(|it| it.rollout().failed.is_some());
         if let Command::Discard(_) | Command::Replay { dry_run: false, .. } = command {
-            if !self.has_stored_dead_letters(sink.clone()).await? {
+            if self.execute(sink.clone(), Command::ListDeadLetters).await? == json!([]) {
                 return Ok(json!({ "message": NO_DEAD_LETTERS }));
             }
             // A worker locks its dead-letter file, but not a table.
-            let record = record.clone();
-            if let Some(record) = record.filter(|_| sink.config.dead_letter_store.is_none()) {
-                _held = Some(HoldGuard::stop(record).await?);
-            }
+            needs_stop = sink.config.dead_letter_store.is_none();
         }
+        let _held = match record.clone().filter(|_| needs_stop) {
+            Some(record) => Some(HoldGuard::stop(record).await?),
+            None => None,
+        };
         let mut result = self.execute(sink, command).await?;
         if !is_snapshot {
             return Ok(result);
@@ -68,27 +62,13 @@ impl SinkOperations {
         sink: Arc<SinkSpec>,
         mut command: Command,
     ) -> Result<Value, ActionError> {
-        let engine = self.engine();
+        let engine = self.resources.as_ref().map(|it| it.engine.clone());
         blocking(self, async move || {
             prepare(&sink, &mut command)?;
             let mut executor = Executor::beside_worker(&sink, engine);
             executor.execute(command).await
         })
         .await
-    }
-
-    async fn has_stored_dead_letters(&self, sink: Arc<SinkSpec>) -> Result<bool, ActionError> {
-        let engine = self.engine();
-        blocking(self, async move || {
-            require_dead_letters(&sink)?;
-            let mut executor = Executor::beside_worker(&sink, engine);
-            Ok(!executor.dead_letters().await?.is_empty())
-        })
-        .await
-    }
-
-    fn engine(&self) -> Option<Engine> {
-        Some(self.resources.as_ref()?.engine.clone())
     }
 }
 
@@ -114,8 +94,7 @@ impl Executor {
 }
 
 /// Applies the server's limits, and provides what the sink's worker would have.
-fn prepare(sink: &SinkSpec, command: &mut Command) -> Result<(), Failure> {
-    let config = &sink.config;
+fn prepare(SinkSpec { config, .. }: &SinkSpec, command: &mut Command) -> Result<(), Failure> {
     match command {
         Command::Verify(options) => {
             options.show = options.show.min(MAX_DIFFERENCES);
@@ -123,7 +102,12 @@ fn prepare(sink: &SinkSpec, command: &mut Command) -> Result<(), Failure> {
             options.memory = options.memory.clamp(1 << 20, VERIFY_MEMORY);
         }
         Command::ListDeadLetters | Command::ShowDeadLetter(_) | Command::Discard(_) => {
-            return require_dead_letters(sink);
+            if config.dead_letter_store.is_none() && dead_letters::configured_path(config).is_err()
+            {
+                return Err(Failure::usage("not-kept", "dead letters are not stored")
+                    .advise_with("set {}", [setting("dead_letter.path")]));
+            }
+            return Ok(());
         }
         _ => {}
     }
@@ -134,14 +118,6 @@ fn prepare(sink: &SinkSpec, command: &mut Command) -> Result<(), Failure> {
         .iter()
         .try_for_each(std::fs::create_dir_all);
     created.map_err(|error| Failure::failed("spill", error))
-}
-
-fn require_dead_letters(SinkSpec { config, .. }: &SinkSpec) -> Result<(), Failure> {
-    if config.dead_letter_store.is_none() && dead_letters::configured_path(config).is_err() {
-        return Err(Failure::usage("not-kept", "dead letters are not stored")
-            .advise_with("set {}", [setting("dead_letter.path")]));
-    }
-    Ok(())
 }
 
 /// Runs work on a blocking thread. It is cancelled at shutdown, and when the future is dropped.

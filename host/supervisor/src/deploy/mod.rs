@@ -15,7 +15,7 @@ mod undeployed;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use mz_sink_admin::recovery::ActionError;
 use mz_sink_admin::{Fleet, Name, Problem, Record, Upload};
@@ -23,14 +23,15 @@ use mz_sink_config::ComponentPlace;
 use mz_sink_config::tenants::{Listing, Proposal, SinkName, TenantSink};
 use mz_sink_message::{Audience, Form, Message};
 use mz_sink_runtime::escape::one_line;
-use mz_sink_runtime::{Builtin, last_failure, preparation};
+use mz_sink_runtime::preparation::{self, Level};
+use mz_sink_runtime::{Builtin, last_failure};
 
 use crate::directory::read_directory;
 use crate::env;
 use crate::failure_cleanup::folder_of;
 use crate::launcher::Launcher;
 use crate::names::{PAUSED, sink_name};
-use crate::resources::SharedResources;
+use crate::resources::{SharedResources, lock};
 use crate::shard::Shard;
 use crate::source::WritableDirectory;
 use files::SinkFiles;
@@ -67,13 +68,11 @@ impl Deployer {
     /// Takes the tenants' upload limits and grants from a listing.
     pub fn update(&self, listing: &Listing) {
         self.undeployed.update(listing);
-        let limits = self.max_component_bytes.lock();
-        *limits.unwrap_or_else(PoisonError::into_inner) = listing.max_component_bytes();
+        *lock(&self.max_component_bytes) = listing.max_component_bytes();
     }
 
     pub fn max_component_bytes(&self, tenant: &str) -> Result<u64, Problem> {
-        let limits = self.max_component_bytes.lock();
-        let limits = limits.unwrap_or_else(PoisonError::into_inner);
+        let limits = lock(&self.max_component_bytes);
         limits.get(tenant).copied().ok_or_else(|| {
             let text = "there is no such tenant, or its file in `tenants` has an error";
             Problem::bad_request("config", text)
@@ -196,8 +195,8 @@ impl Deployer {
             return Ok((outcome::describe(&self.fleet, name, &sink), warnings));
         };
         // A removed sink of this name has left state, and `resnapshot` needs a sink to act on.
-        if cause.advises_snapshot() && previous.is_none() {
-            return Err(cause.stopped().into_error(name));
+        if outcome::advises_snapshot(&cause) && previous.is_none() {
+            return Err(outcome::response(&outcome::kept(cause), name));
         }
         let undone = if is_rollback {
             "the current version was kept"
@@ -220,7 +219,8 @@ impl Deployer {
         } else if !is_unchanged {
             outcome::replaced(&self.fleet, name, &sink).await;
         }
-        Err(cause.rolled_back(undone, is_rollback).into_error(name))
+        let error = outcome::rolled_back(&cause, undone, is_rollback);
+        Err(outcome::response(&error, name))
     }
 
     /// Prepares a worker within the tenant's share, and returns the warnings.
@@ -230,8 +230,7 @@ impl Deployer {
         let audience = Audience::of_named(Form::Tenant, &name.to_string());
         let text = |message: &Message| self.relative(message.text(&audience));
         let worker = launcher.launch(sink.clone(), None, None).await;
-        let findings = worker
-            .map(|worker| preparation::findings(worker.deployment(), preparation::Level::Error));
+        let findings = worker.map(|(it, _)| preparation::findings(it.deployment(), Level::Error));
         let warnings = (findings.and_then(preparation::verdict))
             .map_err(|failure| Problem::bad_request(failure.code(), text(failure.message())))?;
         let warning = |message| format!(". Warning: {}", text(message));

@@ -7,6 +7,7 @@ mod process;
 
 use std::time::Duration;
 
+use mz_sink_admin::LastVerification;
 use mz_sink_health::verdict::Process;
 use mz_sink_message::Audience;
 use mz_sink_runtime::last_run::LastRun;
@@ -16,13 +17,13 @@ use serde::Deserialize as _;
 use serde_json::json;
 
 use super::stale::{self, StaleCheck};
-use super::{last_failure, table, time, verification};
+use super::{last_failure, table, time};
 use crate::commands::chosen::ChosenSink;
 use crate::commands::component;
 use crate::commands::remote::{self, WorkerReport};
 use crate::commands::runtime::block_on;
 use crate::commands::target::{Intent, choose_namesake};
-use crate::format::duration;
+use crate::format::span;
 use crate::output::{self, one_line};
 use crate::reader;
 use crate::telemetry::{self, LogFormat};
@@ -100,16 +101,14 @@ fn show(arguments: &Arguments) -> Result<(), Failure> {
     if let Some(sink) = arguments.sink.on_server(server)? {
         return on_server(sink);
     }
+    let running = || remote::ServedSink::running(arguments.sink.served_name()?).ok();
     let (component, config) = match arguments.sink.find() {
         Ok(found) => found,
         // A process keeps running a sink whose files it has refused.
-        Err(error) => {
-            let name = (arguments.sink.served_name()).filter(|_| error.code() == "config");
-            return match name.map(remote::ServedSink::running) {
-                Some(Ok(sink)) => on_server(sink),
-                _ => without_configuration(error, arguments),
-            };
+        Err(error) if error.code() == "config" => {
+            return running().map_or_else(|| without_configuration(error, arguments), on_server);
         }
+        Err(error) => return without_configuration(error, arguments),
     };
     if let Some(sink) = choose_namesake(Some(&component), &config, server, intent)? {
         return on_server(sink);
@@ -118,14 +117,11 @@ fn show(arguments: &Arguments) -> Result<(), Failure> {
         let failure = mz_sink_runtime::last_failure::read(&config)?;
         return last_failure::print(failure, arguments.json, &reader::audience());
     }
-    let running = LastRun::of(&config).filter(|run| run.process() == Process::Unknown);
-    if let Some(run) = running.filter(|_| !arguments.rows) {
+    let alive = LastRun::of(&config).filter(|run| run.process() == Process::Unknown);
+    if let Some(run) = alive.filter(|_| !arguments.rows) {
         // The files do not describe a sink that runs a previous version.
         if mz_sink_supervisor::published(&run).facts.is_change_refused
-            && let Some(Ok(sink)) = arguments
-                .sink
-                .served_name()
-                .map(remote::ServedSink::running)
+            && let Some(sink) = running()
         {
             return on_server(sink);
         }
@@ -334,7 +330,7 @@ fn on_server(sink: &remote::ServedSink, arguments: &Arguments) -> Result<(), Fai
         };
         let mut rows = Vec::from_iter(worker.lag_ms.map(|ms| ("behind by", span(ms))));
         rows.extend(stale::row(stale));
-        rows.extend(verification::row(verified.as_ref()));
+        rows.extend(verified.as_ref().map(verified_row));
         rows.extend(worker_rows(&report, &audience));
         let facts = Sources::new(Some(&report), None, arguments.max_lag);
         let letters = letters.map_or_else(
@@ -369,8 +365,9 @@ fn on_server(sink: &remote::ServedSink, arguments: &Arguments) -> Result<(), Fai
     }
 }
 
-fn span(millis: u64) -> String {
-    duration(Duration::from_millis(millis))
+fn verified_row(last: &LastVerification) -> (&'static str, String) {
+    let time = output::time(last.time);
+    ("verified", format!("{time}: {}", one_line(&last.text)))
 }
 
 fn worker_rows(report: &WorkerReport, audience: &Audience) -> Vec<(&'static str, String)> {

@@ -1,7 +1,5 @@
 //! `mz-wasm-sink sinks`.
 
-use std::time::Duration;
-
 use comfy_table::CellAlignment;
 use mz_sink_admin::Status;
 use mz_sink_admin::health::Health;
@@ -69,8 +67,7 @@ fn notes(report: &WorkerReport, health: &Health, audience: &Audience) -> Vec<Str
     let reason =
         Some(&health.reason).filter(|_| health.state != "running" || report.evidence.is_throttled);
     for problem in reason.into_iter().chain(&health.warnings) {
-        let line = format!("{}: {}", problem.code, problem.summary);
-        notes.push(line.replacen("retrying: retrying", "retrying", 1));
+        notes.push(format!("{}: {}", problem.code, problem.summary));
         notes.extend(problem.details.iter().cloned());
         let is_cause = matches!(
             &*problem.code,
@@ -80,7 +77,7 @@ fn notes(report: &WorkerReport, health: &Health, audience: &Audience) -> Vec<Str
         if let Some(error) =
             error.filter(|error| is_cause && error.code == report.parts.code && !health.is_standby)
         {
-            let ago = short(Some(error.ago_ms));
+            let ago = format::span(error.ago_ms);
             notes.push(format!("last error {ago} ago, with code {}", error.code));
         }
         notes.extend(problem.help.iter().map(|help| format!("help: {help}")));
@@ -101,10 +98,7 @@ fn notes(report: &WorkerReport, health: &Health, audience: &Audience) -> Vec<Str
 
 /// A time in at most seven columns.
 fn short(millis: Option<u64>) -> String {
-    let Some(millis) = millis else {
-        return "-".into();
-    };
-    format::duration(Duration::from_millis(millis))
+    millis.map_or("-".into(), format::span)
 }
 
 /// The beginning of a text that is too long.
@@ -183,6 +177,24 @@ mod tests {
             table(&[(sink, "behind", Vec::new())]),
             "SINK    STATE         BEHIND     COMMITTED  HISTORY\n\
              acme/a  behind             -             0        -\n"
+        );
+    }
+
+    #[test]
+    fn the_reason_for_a_retry_does_not_repeat_its_code() {
+        let mut sink = Status::of(&Record::new("acme/a".parse().unwrap(), "i".into(), false));
+        (sink.state, sink.failures) = ("running".into(), 1);
+        sink.last_error = Some(mz_sink_admin::Failure {
+            code: "sink-retryable".into(),
+            text: "the server is busy".into(),
+            ago_ms: 1,
+        });
+        let report = WorkerReport::try_from(serde_json::json!(sink)).unwrap();
+        let (evidence, audience) = (&report.evidence, Audience::default());
+        let health = evidence.health(&evidence.verdict(), &audience);
+        assert_eq!(
+            notes(&report, &health, &audience)[0],
+            "retrying: the last attempt failed: the server is busy"
         );
     }
 
