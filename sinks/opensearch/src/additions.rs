@@ -66,7 +66,7 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
         };
         if let Some(names) = listed(settings.keys().filter(is_lost)) {
             let message = format!(
-                "the new index does not have the values that {names} have in `{index}`; to keep them, \
+                "the new index differs from `{index}` in {names}; to keep the old values, \
                  put them into `settings` and restart the sink"
             );
             self.log(Level::Warn, &message, &[]);
@@ -180,6 +180,21 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
                 warnings.push(format!(
                     "the server omits the UUID of index `{index}`, so the sink cannot notice a restore \
                      from a backup; run `mz-wasm-sink resnapshot` after one"
+                ));
+            }
+            let has = |name| {
+                found
+                    .setting(name)
+                    .as_str()
+                    .is_some_and(|name| name != "_none")
+            };
+            if has("final_pipeline")
+                || (has("default_pipeline") && !self.client.can_skip_pipeline(index)?)
+            {
+                warnings.push(format!(
+                    "tombstones pass through an ingest pipeline of index `{index}` that is final, is \
+                     unreadable, or may change ids or routing. They have no columns, and deleted rows stay \
+                     visible if it drops them or derives an id or routing from a column"
                 ));
             }
             for (alias, mut given) in self.added_aliases(index)? {

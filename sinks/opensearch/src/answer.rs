@@ -13,8 +13,6 @@ pub(crate) enum Outcome {
     Done,
     /// The row failed with a transient error, and can be sent again.
     Again(Failure),
-    /// The row is a tombstone, which an ingest pipeline may have refused for its lack of columns.
-    SkipPipeline,
     /// The row can never be stored, because of its values. Only `server_message` may quote them.
     Refused {
         message: String,
@@ -52,10 +50,11 @@ struct Written {
 }
 
 /// The outcome of each row, in the order of the request; `None` when all rows are stored.
-/// `may_skip` says for each row whether it can be sent again without the `default_pipeline`.
+/// `tombstones` says for each row whether it is one.
 pub(crate) fn outcomes(
     response: &Response,
-    may_skip: impl ExactSizeIterator<Item = bool>,
+    tombstones: impl ExactSizeIterator<Item = bool>,
+    skips_pipeline: bool,
     table: &Table,
     host: &impl Log,
 ) -> Result<Option<Vec<Outcome>>, Stop> {
@@ -65,12 +64,16 @@ pub(crate) fn outcomes(
         return Ok(None);
     }
     let answer: Answer = serde_json::from_slice(&response.body).map_err(cut_off)?;
-    if answer.items.len() != may_skip.len() {
+    if answer.items.len() != tombstones.len() {
         return Err(Stop::Trouble(unexpected()));
     }
-    let any_stored = answer.items.iter().any(|item| item.index.is_stored());
-    let items = answer.items.into_iter().zip(may_skip);
-    let outcomes = items.map(|(item, skips)| outcome(item.index, table, any_stored, skips, host));
+    // A tombstone that has skipped the pipeline does not prove that the pipeline works.
+    let items = Vec::from_iter(answer.items.into_iter().zip(tombstones));
+    let any_stored =
+        (items.iter()).any(|(item, hides)| item.index.is_stored() && !(*hides && skips_pipeline));
+    let outcome =
+        |(item, hides): (Item, bool)| outcome(item.index, table, any_stored && !hides, host);
+    let outcomes = items.into_iter().map(outcome);
     outcomes.collect::<Result<_, _>>().map(Some)
 }
 
@@ -87,12 +90,11 @@ pub(crate) fn keep_for_failure(host: &impl Log, server_message: &str) {
     host.log(Level::Trace, &text, &[("mz:traceback", "")]);
 }
 
-/// `any_stored` tells whether the server has accepted any item of the same request.
+/// `any_stored` tells whether the item is a row, and the server has accepted another of its request.
 fn outcome(
     written: Written,
     table: &Table,
     any_stored: bool,
-    may_skip: bool,
     host: &impl Log,
 ) -> Result<Outcome, Stop> {
     if written.is_stored() {
@@ -106,9 +108,6 @@ fn outcome(
         && error.kind != NOT_MAPPED;
     if error.kind == "index_not_found_exception" {
         return Err(Stop::Missing);
-    }
-    if status == 400 && is_unknown && may_skip {
-        return Ok(Outcome::SkipPipeline);
     }
     if status == 400 && (is_about_values(&error) || (any_stored && is_unknown)) {
         return Ok(Outcome::Refused {
@@ -131,8 +130,8 @@ fn outcome(
             if error.kind == NOT_MAPPED {
                 refusal.failure = not_mapped(table);
             } else if is_unknown {
-                let hint = ". If the index has a `final_pipeline`, that must also accept the tombstones \
-                            of deleted rows, which have no columns";
+                let hint = ". If the index has an ingest pipeline, that must accept the tombstones of \
+                            deleted rows, which have no columns; `check` says if it gets them";
                 refusal.failure.message.push_str(hint);
             }
             Err(Stop::Trouble(Trouble::Refused(refusal)))
@@ -259,6 +258,7 @@ mod tests {
         let outcomes = outcomes(
             &response,
             std::iter::repeat_n(false, stored + 1),
+            false,
             &tables[0],
             &NoLog,
         )?;

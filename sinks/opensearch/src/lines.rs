@@ -15,9 +15,6 @@ pub(crate) enum Kind {
     Change,
     /// A tombstone, whatever the row is. It hides the older document of a rejected row.
     Hide,
-    /// A tombstone that the `default_pipeline` has refused, and that now skips it. The others pass
-    /// through it, because it may change their ids or routing.
-    Unpiped,
 }
 
 impl Kind {
@@ -32,6 +29,7 @@ pub(crate) fn body(
     chunk: &Chunk,
     rows: &[u32],
     kind: Kind,
+    skips_pipeline: bool,
     now_ms: u64,
     capacity: usize,
 ) -> Result<Vec<u8>, Error> {
@@ -47,7 +45,7 @@ pub(crate) fn body(
             out.extend_from_slice(br#","routing":"#);
             is_sound &= routing.push(chunk, row, &mut scratch, &mut out);
         }
-        if kind == Kind::Unpiped {
+        if is_deleted && skips_pipeline {
             out.extend_from_slice(br#","pipeline":"_none""#);
         }
         out.extend_from_slice(br#","version_type":"external","version":"#);

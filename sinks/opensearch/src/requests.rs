@@ -226,6 +226,29 @@ impl<H: Http> Client<H> {
         Ok(found.and_then(|(_, index)| identity(&index["settings"]["index"])))
     }
 
+    /// Whether tombstones can skip the default pipeline of `index`, which may refuse or drop them for their
+    /// lack of columns. They cannot if it may change ids or routing, even through other code.
+    pub(crate) fn can_skip_pipeline(&self, index: &str) -> Result<bool, Error> {
+        const INDIRECT: [&str; 3] = [r#""id":"#, r#""pipeline":"#, "metadata("];
+        let found = self.of_each(index, "?filter_path=*.settings.index.default_pipeline")?;
+        let settings = found
+            .values()
+            .map(|index| &index["settings"]["index"])
+            .next();
+        let name = settings.and_then(|settings| settings["default_pipeline"].as_str());
+        let Some(name) = name.filter(|name| *name != "_none") else {
+            return Ok(true);
+        };
+        let text = match self.get::<Value>(&format!("/_ingest/pipeline/{}", segment(name))) {
+            Ok(Some(found)) => found[name].to_string(),
+            Ok(None) | Err(Trouble::Refused(_)) => return Ok(false),
+            Err(trouble) => return Err(trouble.of_idempotent()),
+        };
+        let mut words = text.split(|c: char| !c.is_alphanumeric() && c != '_');
+        let is_indirect = INDIRECT.iter().any(|part| text.contains(part));
+        Ok(!is_indirect && !words.any(|word| matches!(word, "_id" | "_routing")))
+    }
+
     /// Counts the documents that match, including the latest writes.
     pub(crate) fn count(&self, index: &str, query: &Value) -> Result<u64, Error> {
         // Unlike `_count`, a search lets `of_all_shards` notice shards that are still being restored.

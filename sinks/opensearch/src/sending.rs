@@ -23,6 +23,7 @@ use crate::lines::{self, Kind};
 use crate::readers::rows_alias;
 use crate::requests::segment;
 use crate::restores::Written;
+use crate::settings::configured;
 
 /// The maximum number of bytes pulled at once: enough for large requests, and small compared with a
 /// guest's memory.
@@ -67,6 +68,11 @@ impl Work {
             body: Vec::new(),
         }
     }
+
+    /// Says for each row whether it is sent as a tombstone.
+    fn tombstones(&self) -> impl ExactSizeIterator<Item = bool> {
+        (self.rows.iter()).map(|row| self.kind.is_tombstone(&self.chunk, *row as usize))
+    }
 }
 
 impl Split for Work {
@@ -99,6 +105,8 @@ pub(crate) struct Sending<'a, H: Http> {
     bytes_per_row: usize,
     /// The views that have rows in the batch.
     views: BTreeMap<usize, Written>,
+    /// Whether each view's tombstones skip its pipeline, once the batch has had one.
+    skips_pipeline: BTreeMap<usize, bool>,
 }
 
 impl<'a, H: Http + Clock + Log, B: Batch> RequestLoop<'a, H, B> for Sending<'a, H> {
@@ -117,6 +125,7 @@ impl<'a, H: Http + Clock + Log, B: Batch> RequestLoop<'a, H, B> for Sending<'a, 
             .waiting
             .pop_front_if(|work| work.body.is_empty())
         {
+            let skips_pipeline = self.skips_pipeline(&work)?;
             let (table, rows) = (&self.tables[work.chunk.view()], work.rows.len());
             let capacity = self.bytes_per_row * rows * 9 / 8 + 1024;
             let body = lines::body(
@@ -124,6 +133,7 @@ impl<'a, H: Http + Clock + Log, B: Batch> RequestLoop<'a, H, B> for Sending<'a, 
                 &work.chunk,
                 &work.rows,
                 work.kind,
+                skips_pipeline,
                 work.written_at_ms,
                 capacity,
             )?;
@@ -186,10 +196,8 @@ impl<'a, H: Http + Clock + Log, B: Batch> RequestLoop<'a, H, B> for Sending<'a, 
             Err(trouble) => return Err(trouble.of_idempotent().into()),
         };
         let (table, host) = (&self.tables[view], self.client.host());
-        let may_skip = work.rows.iter().map(|row| {
-            work.kind != Kind::Unpiped && work.kind.is_tombstone(&work.chunk, *row as usize)
-        });
-        let outcomes = match outcomes(&response, may_skip, table, host) {
+        let skips = self.skips_pipeline.get(&view) == Some(&true);
+        let outcomes = match outcomes(&response, work.tombstones(), skips, table, host) {
             Ok(None) => {
                 self.stored(&work.chunk, &work.rows, batch);
                 self.requests.throttle.succeeded();
@@ -202,11 +210,10 @@ impl<'a, H: Http + Clock + Log, B: Batch> RequestLoop<'a, H, B> for Sending<'a, 
             }
             Err(Stop::Trouble(trouble)) => return Err(trouble.of_idempotent().into()),
         };
-        let (mut left, mut last, mut unpiped) = (Vec::new(), None, Vec::new());
+        let (mut left, mut last) = (Vec::new(), None);
         for (&row, outcome) in work.rows.iter().zip(outcomes) {
             match outcome {
                 Outcome::Done => self.stored(&work.chunk, &[row], batch),
-                Outcome::SkipPipeline => unpiped.push(row),
                 Outcome::Again(failure) => {
                     left.push(row);
                     last = Some(failure);
@@ -219,15 +226,6 @@ impl<'a, H: Http + Clock + Log, B: Batch> RequestLoop<'a, H, B> for Sending<'a, 
                     self.refuse(&work, row, why, Some(server_message), batch)?;
                 }
             }
-        }
-        if !unpiped.is_empty() {
-            let again = Work::new(
-                work.chunk.clone(),
-                unpiped,
-                Kind::Unpiped,
-                work.written_at_ms,
-            );
-            self.requests.waiting.push_back(again);
         }
         match last {
             Some(failure) => self.again(Work { rows: left, ..work }, round, failure, MAX_ATTEMPTS),
@@ -259,7 +257,20 @@ impl<'a, H: Http + Clock + Log> Sending<'a, H> {
             requests: Requests::new(client.host(), throttle, usize::MAX),
             bytes_per_row: 0,
             views: BTreeMap::new(),
+            skips_pipeline: BTreeMap::new(),
         }
+    }
+
+    fn skips_pipeline(&mut self, work: &Work) -> Result<bool, Error> {
+        let view = work.chunk.view();
+        if let Some(place) = &self.places[view]
+            && let Entry::Vacant(entry) = self.skips_pipeline.entry(view)
+            && work.tombstones().any(|is_tombstone| is_tombstone)
+        {
+            let has_pipeline = configured(&self.config.settings).contains_key("default_pipeline");
+            entry.insert(has_pipeline && self.client.can_skip_pipeline(&place.name)?);
+        }
+        Ok(self.skips_pipeline.get(&view) == Some(&true))
     }
 
     /// Starts to send all rows of a batch.

@@ -14,9 +14,10 @@ pub(crate) const TUNING: &str = "analyze. auto_expand_replicas gc_deletes highli
     merge. priority query. refresh_interval requests. search. translog. unassigned.";
 
 /// The common settings that only a new index can get. The server refuses edits of any others itself.
-/// An edit of `auto_expand_replicas` waits too, because undoing it would not restore the replicas.
-pub(crate) const STATIC: &str =
-    "analysis. auto_expand_replicas codec number_of_shards similarity. sort.";
+/// An edit of `auto_expand_replicas` waits too, because undoing it would not restore the replicas, and
+/// so does that of a pipeline, because the stored documents have passed through the old one.
+pub(crate) const STATIC: &str = "analysis. auto_expand_replicas codec default_pipeline final_pipeline \
+    number_of_shards similarity. sort.";
 
 /// Pipelines change documents before they are stored. Templates of the server can set them.
 const PIPELINES: [&str; 2] = ["default_pipeline", "final_pipeline"];

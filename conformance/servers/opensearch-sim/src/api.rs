@@ -177,6 +177,7 @@ fn dispatch(request: &mut Request<'_>, parts: &[&str]) -> Result<Reply> {
         ("DELETE", ["_search", "point_in_time"]) if is_opensearch => pits::delete(request),
         ("DELETE", ["_pit"]) if !is_opensearch => pits::delete(request),
         (_, ["_snapshot", repository, path @ ..]) => snapshots::handle(request, repository, path),
+        ("GET", ["_ingest", "pipeline", name]) => pipelines::get(request, name),
         ("PUT", ["_ingest", "pipeline", name]) => pipelines::put(request, name),
         (_, ["_index_template", path @ ..]) => templates::handle(request, false, path),
         (_, ["_template", path @ ..]) => templates::handle(request, true, path),

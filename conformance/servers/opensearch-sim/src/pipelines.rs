@@ -20,6 +20,19 @@ pub(crate) fn put(request: &mut Request<'_>, name: &str) -> Result<Reply> {
     Ok((200, json!({ "acknowledged": true })))
 }
 
+/// Handles `GET /_ingest/pipeline/{name}`.
+pub(crate) fn get(request: &mut Request<'_>, name: &str) -> Result<Reply> {
+    request.finish()?;
+    let processor = |field: &String| json!({ "lowercase": { "field": field } });
+    Ok(match locked(&request.service.cluster.pipelines).get(name) {
+        Some(fields) => {
+            let processors = Vec::from_iter(fields.iter().map(processor));
+            (200, json!({ name: { "processors": processors } }))
+        }
+        None => (404, json!({})),
+    })
+}
+
 /// Returns the document that the pipelines of an index make of `source`, or `None` if there are none.
 /// `requested` replaces the default pipeline, but not the final one.
 pub(crate) fn run(

@@ -68,7 +68,7 @@ fn what_cannot_follow_is_named_and_the_advised_settings_keep_it() {
     let logged = search.net.logged.borrow().join("\n");
     for lost in [
         "the fields `v.raw` of",
-        "values that `max_result_window` have",
+        "in `max_result_window`; to keep",
         "-late` from it",
     ] {
         assert!(logged.contains(lost), "{lost}: {logged}");

@@ -1,8 +1,14 @@
 //! Ingest pipelines that `settings` names.
 
+use opensearch_sim::Fault;
 use serde_json::{Value, json};
 
 use crate::support::{Search, Worker, told};
+use crate::templates::check_with;
+
+fn piped() -> Value {
+    json!({ "settings": { "default_pipeline": "docs-lower" } })
+}
 
 /// Loads two rows through a pipeline that needs the column `v`.
 fn loaded(search: &Search, config: Value) -> Worker {
@@ -16,10 +22,7 @@ fn loaded(search: &Search, config: Value) -> Worker {
 #[test]
 fn a_tombstone_skips_a_default_pipeline_that_refuses_it() {
     let search = Search::start();
-    let mut worker = loaded(
-        &search,
-        json!({ "settings": { "default_pipeline": "docs-lower" } }),
-    );
+    let mut worker = loaded(&search, piped());
     worker.change(200, &[("a", None)]).unwrap();
     worker
         .change(300, &[("b", None), ("c", Some("C"))])
@@ -29,27 +32,72 @@ fn a_tombstone_skips_a_default_pipeline_that_refuses_it() {
 }
 
 #[test]
-fn a_tombstone_passes_through_a_pipeline_that_accepts_it() {
+fn a_tombstone_does_not_skip_a_pipeline_that_the_sink_may_not_read() {
     let search = Search::emulated();
-    let path = "/_ingest/pipeline/docs-lower";
-    let settings = json!({ "settings": { "default_pipeline": "docs-lower" } });
-    let mut worker = loaded(&search, settings);
-    let before = search.bulk_requests();
-    worker.change(200, &[("a", None)]).unwrap();
-    assert_eq!(search.bulk_requests(), before + 2);
-    search.ok("PUT", path, json!({ "processors": [] }));
-    worker.change(300, &[("b", None)]).unwrap();
-    assert_eq!(search.bulk_requests(), before + 3);
-    assert_eq!(search.values(), []);
+    let mut worker = loaded(&search, piped());
+    assert_eq!(check_with(&search, piped()).unwrap(), "");
+    let forbidden = Fault {
+        status: Some(403),
+        ..Fault::default()
+    };
+    for _ in 0..2 {
+        search.fault("GET", "/_ingest/pipeline", forbidden.clone());
+    }
+    assert!(check_with(&search, piped()).unwrap().contains("unreadable"));
+    let (kind, _, message) = told(worker.change(200, &[("a", None)]).unwrap_err());
+    assert_eq!(kind, "permanent");
+    assert!(message.contains("ingest pipeline"), "{message}");
+}
+
+#[test]
+#[ignore = "needs a real server: cargo xtask test --only opensearch"]
+fn real_server_hides_a_deleted_row_or_fails_whatever_its_pipeline_does() {
+    let lower = json!({ "lowercase": { "field": "v" } });
+    let prefix = json!({ "set": { "field": "_id", "value": "p-{{_id}}" } });
+    let route = json!({ "script": { "source": "ctx._routing = ctx.v.trim()" } });
+    let fail = json!({ "fail": { "if": "ctx.v == null", "message": "no v" } });
+    for (processors, is_deleted, warns) in [
+        (json!([{ "drop": { "if": "ctx.v == null" } }]), true, false),
+        (json!([fail]), true, false),
+        (json!([prefix]), true, true),
+        (json!([lower, prefix]), false, true),
+        (json!([route]), false, true),
+    ] {
+        let search = Search::start();
+        let pipeline = json!({ "processors": processors });
+        search.ok("PUT", "/_ingest/pipeline/docs-lower", pipeline);
+        let mut worker = Worker::start(&search, piped());
+        worker.load(100, &[("a", Some("A"))]);
+        let changed = worker.change(200, &[("a", None)]);
+        let has_warning = check_with(&search, piped()).unwrap().contains("tombstones");
+        assert_eq!(
+            (changed.is_ok(), search.values().is_empty(), has_warning),
+            (is_deleted, is_deleted, warns),
+            "{processors}"
+        );
+    }
+}
+
+#[test]
+fn another_pipeline_needs_a_snapshot() {
+    let search = Search::emulated();
+    loaded(&search, json!({}));
+    let mut worker = Worker::start(&search, piped());
+    worker
+        .change(200, &[("a", None), ("b", Some("C"))])
+        .unwrap();
+    assert_eq!(search.values(), [("b".into(), "C".into())]);
+    let warnings = check_with(&search, piped()).unwrap();
+    assert!(
+        warnings.contains("`default_pipeline`; that needs a snapshot"),
+        "{warnings}"
+    );
 }
 
 #[test]
 fn a_pipeline_that_refuses_everything_stops_the_sink_although_the_batch_has_a_delete() {
     let search = Search::start();
-    let mut worker = loaded(
-        &search,
-        json!({ "settings": { "default_pipeline": "docs-lower" } }),
-    );
+    let mut worker = loaded(&search, piped());
     let broken = json!({ "processors": [{ "lowercase": { "field": "absent" } }] });
     search.ok("PUT", "/_ingest/pipeline/docs-lower", broken);
     let changed = worker.change(200, &[("a", None), ("b", Some("C"))]);
@@ -59,7 +107,7 @@ fn a_pipeline_that_refuses_everything_stops_the_sink_although_the_batch_has_a_de
 }
 
 #[test]
-fn a_final_pipeline_that_refuses_a_tombstone_is_explained_and_can_be_removed() {
+fn a_final_pipeline_that_refuses_a_tombstone_is_explained() {
     let (alone, beside_a_row) = ([("a", None)], [("a", None), ("b", Some("B"))]);
     for rows in [&alone[..], &beside_a_row] {
         let search = Search::start();
@@ -69,14 +117,9 @@ fn a_final_pipeline_that_refuses_a_tombstone_is_explained_and_can_be_removed() {
         );
         let (kind, _, message) = told(worker.change(200, rows).unwrap_err());
         assert_eq!(kind, "permanent");
-        assert!(message.contains("`final_pipeline`"), "{message}");
+        assert!(message.contains("ingest pipeline"), "{message}");
         let reason = "field [v] not present";
         assert!(search.net.trace.borrow().contains(reason));
         assert!(!message.contains(reason) && !search.net.logged.borrow().concat().contains(reason));
-
-        Worker::start(&search, json!({}))
-            .change(200, &alone)
-            .unwrap();
-        assert_eq!(search.values(), [("b".into(), "b".into())]);
     }
 }

@@ -219,7 +219,7 @@ fn an_index_without_a_record_passes_on_nothing_and_its_differences_are_named() {
             assert!(restart(&search, &json!({})).contains(&warning));
         }
         let logged = snapshot(&search, &json!({}));
-        let lost = "values that `number_of_replicas`, `translog.durability` have";
+        let lost = "in `number_of_replicas`, `translog.durability`; to keep";
         assert!(logged.contains(lost), "{logged}");
         assert_eq!(setting(&search, "docs", "translog.durability"), Value::Null);
         assert_eq!(check(&search).unwrap(), "");
