@@ -119,7 +119,7 @@ impl Config {
     pub fn is_piped(&self, secret: &str) -> bool {
         let source = self.secret_sources.get(secret);
         let file = source.and_then(|source| source.file.as_ref());
-        file.is_some_and(|file| file.exists() && FileVersion::of(file).is_none())
+        file.is_some_and(|file| file.exists() && !file.is_file() && !file.is_dir())
     }
 
     /// Reads the URL of a PostgreSQL connection, and the password if it is apart. To be called for

@@ -107,7 +107,12 @@ impl ConfigError {
             } => {
                 let located = located(file, *line, field, message);
                 // The example has neither the settings of a tenant nor those of `serve`.
-                if file.ends_with("serve.toml") || file.with_file_name("").ends_with("tenants") {
+                let is_in = |depth, name| {
+                    file.ancestors()
+                        .nth(depth)
+                        .is_some_and(|up| up.ends_with(name))
+                };
+                if is_in(0, "serve.toml") || is_in(1, "tenants") || is_in(2, "sinks") {
                     return located;
                 }
                 located.advise("`mz-wasm-sink example-config` explains every setting")

@@ -22,6 +22,15 @@ fn a_message_keeps_its_field_and_its_remedy_apart() {
 }
 
 #[test]
+fn errors_in_the_files_of_serve_do_not_point_to_the_example() {
+    for file in ["d/serve.toml", "d/tenants/a.toml", "d/sinks/a/users.toml"] {
+        let error = Config::parse("", Path::new(file), |_| None).unwrap_err();
+        let layout = error.message().layout(&Audience::default());
+        assert_eq!(layout.help.unwrap(), "add it", "{file}");
+    }
+}
+
+#[test]
 fn only_a_top_level_name_without_a_correction_is_an_unknown_section() {
     for (line, expected) in [
         ("table = 1", Some("table")),
