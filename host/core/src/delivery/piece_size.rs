@@ -108,13 +108,13 @@ impl PieceSize {
         self.rows.min(self.narrowed.0).min(limit)
     }
 
-    /// Returns how many rows fit in the rest of the allowance. Once that is spent, there is no limit,
-    /// because the quota either refuses the whole piece or has grown.
+    /// Returns how many rows fit in the rest of the allowance. Beyond it, the quota may end at any
+    /// request, so the pieces start small again and double.
     fn rows_within_allowance(&self) -> Option<u64> {
         let Allowance { requests, rows } = self.allowance.filter(|_| !self.was_free())?;
-        let left = requests.saturating_sub(self.spent());
+        let distance = requests.abs_diff(self.spent()).max(1);
         let rows_per_request = self.rows_per_request.max(rows as f64 / requests as f64);
-        (left > 0).then(|| ((left as f64 * rows_per_request).round() as u64).max(1))
+        Some(((distance as f64 * rows_per_request).round() as u64).max(1))
     }
 
     /// Returns the number of requests between the last stop and the current piece.
@@ -122,16 +122,16 @@ impl PieceSize {
         self.start.requests.saturating_sub(self.requests_at_stop)
     }
 
-    /// Returns the allowance after the current piece has failed, if a quota is the cause and has let
-    /// some requests through.
+    /// Returns a new allowance if the current piece has failed because a quota has cut it short.
     pub fn measure_allowance(&mut self, now: Option<Traffic>) -> Option<Allowance> {
         let now = now.filter(|now| now.refusals > self.start.refusals)?;
         let accepted = now.accepted.saturating_sub(self.start.accepted);
         let mutations = now.mutations.saturating_sub(self.start.mutations);
-        let requests = self.spent() + accepted.max(mutations);
+        let wasted = accepted.max(mutations);
+        let requests = self.spent() + wasted;
         self.requests_at_stop = now.requests;
         let rows = (requests as f64 * self.rows_per_request).round() as u64;
-        (requests > 0).then_some(Allowance { requests, rows })
+        (wasted > 0).then_some(Allowance { requests, rows })
     }
 
     /// Records that the current piece was delivered, with `rows` rows.
@@ -204,6 +204,11 @@ impl PieceSize {
         };
     }
 
+    /// Starts again with a single row, because the next rows have met conflicts before.
+    pub fn expect_conflicts(&mut self) {
+        self.narrowed.0 = 1;
+    }
+
     /// Records a failure.
     pub fn failed(&mut self) {
         // A piece that has failed twice may be larger than the whole quota.
@@ -271,7 +276,7 @@ mod tests {
                 traffic.accepted = traffic.requests.min(quota);
                 if traffic.requests > quota {
                     traffic.refusals += 1;
-                    allowance = size.measure_allowance(Some(traffic));
+                    allowance = size.measure_allowance(Some(traffic)).or(allowance);
                     return delivered;
                 }
                 size.delivered(rows, Some(traffic));

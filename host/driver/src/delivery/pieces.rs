@@ -122,9 +122,17 @@ impl<S: Sink> Delivery<'_, S> {
     async fn send_rows(&mut self, batch: &mut BatchReader, end: u64) -> Result<(), Error> {
         let (prepare, is_retry) = (self.prepare, end == u64::MAX);
         let deletes = batch.visible_before(prepare.settled().leading_deletes);
+        let first_late = batch.visible_before(batch.whole_rows() - prepare.settled().late);
         let end = batch.visible_before(end);
         while batch.position < end {
+            if batch.position == first_late && !is_retry {
+                prepare.piece_size().expect_conflicts();
+            }
             let mut max_rows = prepare.piece_size().begin(prepare.traffic());
+            // A known conflict must not fail the piece of other rows.
+            if batch.position < first_late {
+                max_rows = max_rows.min(first_late - batch.position);
+            }
             // Deletes that cost nothing, as for a sink that never deletes, say nothing about its puts.
             if batch.position < deletes && prepare.piece_size().was_free() {
                 max_rows = max_rows.min(deletes - batch.position);
