@@ -182,12 +182,7 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
                      from a backup; run `mz-wasm-sink resnapshot` after one"
                 ));
             }
-            let has = |name| {
-                found
-                    .setting(name)
-                    .as_str()
-                    .is_some_and(|name| name != "_none")
-            };
+            let has = |name| settings::has_pipeline(&found.settings, name);
             if has("final_pipeline")
                 || (has("default_pipeline") && !self.client.can_skip_pipeline(index)?)
             {

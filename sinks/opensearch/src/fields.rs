@@ -272,7 +272,9 @@ fn table(config: &Config, transforms: &[Transform], view: &View) -> Result<Table
     }
     add_copy_targets(config, view, &mut properties);
     let routing = findings.add(routing(config, view)).flatten();
-    findings.finish()?;
+    if !findings.is_empty() {
+        return Err(findings);
+    }
     Ok(Table {
         view: view.name.clone(),
         routing,

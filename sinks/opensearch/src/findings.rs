@@ -24,11 +24,6 @@ impl Findings {
         self.0.is_empty()
     }
 
-    /// Fails with all findings, if there are any.
-    pub(crate) fn finish(self) -> Result<(), Self> {
-        if self.is_empty() { Ok(()) } else { Err(self) }
-    }
-
     /// Reports each finding as an error, and fails with the first.
     pub(crate) fn refuse(&self, host: &impl Log) -> Result<(), Error> {
         self.report(host, Level::Error);

@@ -118,11 +118,7 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
             }
         }
         // A reset gives the server's default. Only a new index gets the value of a template.
-        let may_list = || {
-            self.client
-                .send("GET", "/_index_template", Vec::new())
-                .is_ok()
-        };
+        let may_list = || self.client.get::<Value>("/_index_template").is_ok();
         let can_reset = || may_list() && self.client.templates(&index.name).is_empty();
         wanted.into_iter().partition(|(name, value)| {
             let is_new = !record.configured.contains(name) && differs(index, name, value);

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use crate::client::{Client, Trouble, of_all_shards, unexpected};
+use crate::settings::{NO_PIPELINE, of_operator};
 use crate::source::SourceFilter;
 
 /// The characters of a name that are percent-encoded in a path.
@@ -141,7 +142,7 @@ impl<H: Http> Client<H> {
     }
 
     /// Sends a `GET` request, and parses its response. `None` if the path names something that does not exist.
-    fn get<T: DeserializeOwned>(&self, path: &str) -> Result<Option<T>, Trouble> {
+    pub(crate) fn get<T: DeserializeOwned>(&self, path: &str) -> Result<Option<T>, Trouble> {
         let found = existing(self.send("GET", path, Vec::new()))?;
         found.map(|response| parsed(&response)).transpose()
     }
@@ -214,7 +215,7 @@ impl<H: Http> Client<H> {
             identity: identity(&index["settings"]["index"]),
             meta: index["mappings"]["_meta"].clone(),
             aliases: or_default(&index["aliases"]),
-            settings: crate::settings::of_operator(&index["settings"]["index"]),
+            settings: of_operator(&index["settings"]["index"]),
             source: SourceFilter(index["mappings"]["_source"].clone()),
         }))
     }
@@ -231,14 +232,9 @@ impl<H: Http> Client<H> {
     pub(crate) fn can_skip_pipeline(&self, index: &str) -> Result<bool, Error> {
         const INDIRECT: [&str; 3] = [r#""id":"#, r#""pipeline":"#, "metadata("];
         let found = self.of_each(index, "?filter_path=*.settings.index.default_pipeline")?;
-        let settings = found
-            .values()
-            .map(|index| &index["settings"]["index"])
-            .next();
-        let name = settings.and_then(|settings| settings["default_pipeline"].as_str());
-        let Some(name) = name.filter(|name| *name != "_none") else {
-            return Ok(true);
-        };
+        let found = found.into_values().next().unwrap_or_default();
+        let name = &found["settings"]["index"]["default_pipeline"];
+        let name = name.as_str().unwrap_or(NO_PIPELINE);
         let text = match self.get::<Value>(&format!("/_ingest/pipeline/{}", segment(name))) {
             Ok(Some(found)) => found[name].to_string(),
             Ok(None) | Err(Trouble::Refused(_)) => return Ok(false),

@@ -27,10 +27,14 @@ const OF_SERVER: &str = "blocks. creation_date history. provided_name resize. \
     routing.allocation.initial_recovery uuid verified_before_close version.";
 
 /// The server's name for no pipeline.
-const NO_PIPELINE: &str = "_none";
+pub(crate) const NO_PIPELINE: &str = "_none";
 
 pub(crate) fn has_prefix(name: &str, prefixes: &str) -> bool {
     prefixes.split(' ').any(|prefix| name.starts_with(prefix))
+}
+
+pub(crate) fn has_pipeline(settings: &Settings, name: &str) -> bool {
+    settings.get(name).is_some_and(|value| value != NO_PIPELINE)
 }
 
 /// The settings that the configuration decides. Only `settings` can give an index a pipeline, because

@@ -105,27 +105,23 @@ impl Change {
 
     /// Formats the change as JSON. The details of an added or removed sink are `null`.
     pub fn json(&self, name: &SinkName) -> Value {
-        let (change, component, tenant, settings) = match self {
-            Self::Added => ("added", None, None, None),
-            Self::Removed => ("removed", None, None, None),
+        let mut line = json!({
+            "sink": name.to_string(), "change": "changed", "component": null, "tenant": null, "settings": null,
+        });
+        match self {
+            Self::Added => line["change"] = json!("added"),
+            Self::Removed => line["change"] = json!("removed"),
             Self::Changed {
                 settings,
                 component,
                 tenant,
             } => {
-                let settings: Vec<_> = settings
-                    .iter()
-                    .map(|(name, from, to)| json!({ "name": name, "from": from, "to": to }))
-                    .collect();
-                ("changed", Some(component), Some(tenant), Some(settings))
+                (line["component"], line["tenant"]) = (json!(component), json!(tenant));
+                let setting =
+                    |(name, from, to): &(_, _, _)| json!({ "name": name, "from": from, "to": to });
+                line["settings"] = settings.iter().map(setting).collect();
             }
-        };
-        json!({
-            "sink": name.to_string(),
-            "change": change,
-            "component": component,
-            "tenant": tenant,
-            "settings": settings,
-        })
+        }
+        line
     }
 }

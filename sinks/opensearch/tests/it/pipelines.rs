@@ -79,6 +79,21 @@ fn real_server_hides_a_deleted_row_or_fails_whatever_its_pipeline_does() {
 }
 
 #[test]
+fn a_delete_takes_no_more_requests_than_a_put_if_there_is_no_pipeline() {
+    let search = Search::emulated();
+    let mut worker = loaded(&search, json!({}));
+    let [_, put, delete] =
+        [(200, Some("C")), (300, Some("D")), (400, None)].map(|(time, value)| {
+            let counts = || search.server.request_counts();
+            let total = || counts().iter().map(|route| route.count).sum::<u64>();
+            let before = total();
+            worker.change(time, &[("a", value)]).unwrap();
+            total() - before
+        });
+    assert_eq!(delete, put);
+}
+
+#[test]
 fn another_pipeline_needs_a_snapshot() {
     let search = Search::emulated();
     loaded(&search, json!({}));

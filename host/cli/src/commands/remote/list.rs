@@ -96,11 +96,6 @@ fn notes(report: &WorkerReport, health: &Health, audience: &Audience) -> Vec<Str
     notes
 }
 
-/// A time in at most seven columns.
-fn short(millis: Option<u64>) -> String {
-    millis.map_or("-".into(), format::span)
-}
-
 /// The beginning of a text that is too long.
 fn cut(text: &str, width: usize) -> String {
     match text.chars().count() > width {
@@ -136,6 +131,7 @@ fn wrapped(text: &str) -> String {
 }
 
 fn table(sinks: &[(Status, &str, Vec<String>)]) -> String {
+    let short = |millis: Option<u64>| millis.map_or("-".into(), format::span);
     // The padding sets minimum widths, so that columns stay put between invocations.
     let mut table = format::table([["SINK", "STATE      ", " BEHIND", "   COMMITTED", "HISTORY"]]);
     for column in table.column_iter_mut().skip(2) {
