@@ -73,8 +73,7 @@ pub(crate) fn outcomes(
         (items.iter()).any(|(item, hides)| item.index.is_stored() && !(*hides && skips_pipeline));
     let outcome =
         |(item, hides): (Item, bool)| outcome(item.index, table, any_stored && !hides, host);
-    let outcomes = items.into_iter().map(outcome);
-    outcomes.collect::<Result<_, _>>().map(Some)
+    Result::from_iter(items.into_iter().map(outcome)).map(Some)
 }
 
 impl Written {

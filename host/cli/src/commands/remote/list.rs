@@ -96,14 +96,6 @@ fn notes(report: &WorkerReport, health: &Health, audience: &Audience) -> Vec<Str
     notes
 }
 
-/// The beginning of a text that is too long.
-fn cut(text: &str, width: usize) -> String {
-    match text.chars().count() > width {
-        true => text.chars().take(width - 1).chain(['…']).collect(),
-        false => text.to_owned(),
-    }
-}
-
 /// A text in lines of 80 columns at most, with an indent. Only a longer word or command makes a longer line.
 fn wrapped(text: &str) -> String {
     const WIDTH: usize = 80;
@@ -143,8 +135,12 @@ fn table(sinks: &[(Status, &str, Vec<String>)]) -> String {
             _ if sink.is_history_held => "held".into(),
             left => short(left.map(i64::unsigned_abs)),
         };
+        let mut shown = one_line(&name(sink));
+        if shown.chars().count() > NAME {
+            shown = shown.chars().take(NAME - 1).chain(['…']).collect();
+        }
         table.add_row([
-            cut(&one_line(&name(sink)), NAME),
+            shown,
             (*state).into(),
             short(sink.lag_ms),
             sink.changes_committed.to_string(),
