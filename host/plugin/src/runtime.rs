@@ -18,11 +18,11 @@ pub(crate) fn new(strategy: Strategy, pool: Option<u32>) -> Result<wasmtime::Eng
         .epoch_interruption(true)
         .max_wasm_stack(GUEST_STACK)
         // The host's own calls run on the same stack.
-        .async_stack_size(2 * GUEST_STACK);
-    if strategy == Strategy::Winch {
-        // Only profilers and debuggers need these tables, and every `test` would load them.
-        config.generate_address_map(false).native_unwind_info(false);
-    }
+        .async_stack_size(2 * GUEST_STACK)
+        // Only debuggers need these tables, and every start would load them. A trap's stack names
+        // its functions without them.
+        .generate_address_map(false)
+        .native_unwind_info(false);
     // `cargo xtask bench profile` sets this, so that `perf` can name the functions of components.
     if std::env::var_os("MZ_WASM_SINK_PERF_MAP").is_some() {
         config.profiler(ProfilingStrategy::PerfMap);
