@@ -29,12 +29,12 @@ pub fn run(program: Option<PathBuf>) -> Result<()> {
             builtins::check()?;
             process::run(&mut process::cargo(&[
                 "build",
-                "--release",
+                "--profile=packaged",
                 "--locked",
                 "--package",
                 "mz-wasm-sink",
             ])?)?;
-            target.join("release/mz-wasm-sink")
+            target.join("packaged/mz-wasm-sink")
         }
     };
     let out = target.join("dist");
