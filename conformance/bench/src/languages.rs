@@ -144,7 +144,8 @@ async fn run(binaries: &Path, component: &Path, rows: u64) -> anyhow::Result<Run
     })
 }
 
-fn configuration(materialize_url: &str, target_url: &str) -> String {
+/// The configuration of a run.
+pub fn configuration(materialize_url: &str, target_url: &str) -> String {
     format!(
         "version = 2\nsink_id = \"bench\"\n[materialize]\nurl = {url}\n[source]\nobject = \"{OBJECT}\"\nkey = [\"id\"]\n\
          [grants]\nhttp = [{target}]\n[sink]\nurl = {target}\nstore = \"bench\"\n",

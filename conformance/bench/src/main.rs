@@ -31,6 +31,7 @@ mod delay;
 mod distance;
 mod drain;
 mod embeddings;
+mod first_commit;
 mod languages;
 mod latency;
 mod leased;
@@ -106,6 +107,8 @@ enum Command {
     Quotas(quotas::Arguments),
     /// Measure the same sink in each language.
     Languages(languages::Arguments),
+    /// Measure a new process up to its first commit, with and without compiling its sink.
+    Start(first_commit::Arguments),
     /// Measure many idle sinks in one process.
     Tenants(tenants::Arguments),
     /// The statements that many idle sinks send to Materialize.
@@ -188,6 +191,7 @@ async fn main() -> anyhow::Result<()> {
         Command::Quotas(arguments) => quotas::measure(&arguments).await,
         Command::Requests(requests) => webhook::send(requests).await,
         Command::Languages(arguments) => languages::measure(&arguments).await,
+        Command::Start(arguments) => first_commit::measure(&arguments).await,
         Command::Secrets(arguments) => secrets::measure(&arguments).await,
         Command::Subscribe(arguments) => subscribe::measure(&arguments).await,
         Command::Verify(arguments) => verify::measure(&arguments).await,

@@ -159,7 +159,8 @@ async fn ask(client: &reqwest::Client, url: &str, path: &str) -> anyhow::Result<
         .await?)
 }
 
-fn configuration(materialize_url: &str, url: &str) -> String {
+/// The configuration of a run.
+pub fn configuration(materialize_url: &str, url: &str) -> String {
     format!(
         "version = 2\nsink_id = \"bench\"\n[materialize]\nurl = {source}\n[source]\nobject = \"{OBJECT}\"\n\
          key = [\"id\"]\n[grants]\nhttp = [{url}]\n[sink]\nurl = {url}\nindex = \"bench\"\n",

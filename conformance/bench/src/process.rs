@@ -89,6 +89,16 @@ impl Process {
     pub fn usage(&self) -> anyhow::Result<Usage> {
         usage(self.child.id())
     }
+
+    /// Returns the peak memory of a running child of the process, in bytes.
+    pub fn child_peak(&self) -> Option<u64> {
+        let threads = std::fs::read_dir(format!("/proc/{}/task", self.child.id())).ok()?;
+        threads.flatten().find_map(|thread| {
+            let children = std::fs::read_to_string(thread.path().join("children")).ok()?;
+            let child = children.split_whitespace().next()?.parse().ok()?;
+            Some(usage(child).ok()?.peak_bytes)
+        })
+    }
 }
 
 impl Drop for Process {
@@ -116,6 +126,11 @@ pub fn usage(id: u32) -> anyhow::Result<Usage> {
 /// CPU time of this process, in seconds.
 pub fn own_cpu_seconds() -> anyhow::Result<f64> {
     Ok(stat(std::process::id())?.cpu_seconds)
+}
+
+/// CPU time of the descendants of this process that have ended and been waited for, in seconds.
+pub fn reaped_cpu_seconds() -> anyhow::Result<f64> {
+    Ok(stat(std::process::id())?.ended_children_cpu_seconds)
 }
 
 /// CPU time of a process and its children, in seconds. Children that have ended count, too.

@@ -157,7 +157,8 @@ impl Arguments {
     }
 }
 
-fn configuration(materialize_url: &str, url: &str, in_flight: usize) -> String {
+/// The configuration of a run.
+pub fn configuration(materialize_url: &str, url: &str, in_flight: usize) -> String {
     format!(
         "version = 2\nsink_id = \"bench\"\n[materialize]\nurl = {source}\n[source]\nobject = \"{OBJECT}\"\nkey = [\"id\"]\n\
          [checkpoint]\nstore = \"file:checkpoint\"\n[grants]\nhttp = [{url}]\n[limits]\n\

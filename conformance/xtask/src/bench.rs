@@ -70,6 +70,9 @@ const TAKEOVER: &str = "takeover";
 /// The benchmark of the pause in delivery during a repair.
 const REPAIR: &str = "repair";
 
+/// The benchmark of a new process, with and without compiling its sink.
+const START: &str = "start";
+
 /// With this one, good sinks run beside components that compute without an end.
 const NEIGHBOURS: &str = "neighbours";
 
@@ -110,6 +113,7 @@ pub fn run(arguments: &[String]) -> Result<ExitCode> {
                 | DISTANCE
                 | QUOTAS
                 | TAKEOVER
+                | START
         )
     ) {
         crate::setup::servers()?;
@@ -153,6 +157,7 @@ pub fn run(arguments: &[String]) -> Result<ExitCode> {
         }
         Some((first, others)) if first == RESYNC => alone(RESYNC, TURBOPUFFER, others)?,
         Some((first, others)) if first == TAKEOVER => alone(TAKEOVER, "minimal-rust", others)?,
+        Some((first, others)) if first == START => alone(START, "kv-typescript", others)?,
         Some((first, others)) if first == LEASED => alone(LEASED, "minimal-rust", others)?,
         Some((first, others)) if first == VERIFY => verify(others)?,
         Some((first, others)) if first == NEIGHBOURS => neighbours(others)?,

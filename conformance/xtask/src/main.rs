@@ -125,9 +125,9 @@ enum Task {
     /// language.
     Bench {
         /// `--rows N`, `--python-rows N`, `--rounds N`. Before them: `languages`, `turbopuffer`,
-        /// `postgres`, `redis`, `opensearch`, `webhook`, `secrets`, `verify`, or `crowd`, `restart`,
-        /// `tenants`, `catalog` and `neighbours` for many sinks in one process. `profile` before the
-        /// name runs a benchmark under `perf`.
+        /// `postgres`, `redis`, `opensearch`, `webhook`, `secrets`, `verify`, `start`, or `crowd`,
+        /// `restart`, `tenants`, `catalog` and `neighbours` for many sinks in one process. `profile`
+        /// before the name runs a benchmark under `perf`.
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
