@@ -133,6 +133,7 @@ impl Evidence {
 #[cfg(test)]
 mod tests {
     use mz_sink_protocol::batch::Failure;
+    use wasmtime::{Instance, Module, Store, Strategy};
 
     use super::*;
 
@@ -173,5 +174,18 @@ mod tests {
         assert_eq!(kept.len(), 1);
         assert_eq!(kept[0].trace.as_deref(), Some("KeyError: ann\nstack"));
         assert_eq!(kept[0].response.as_ref().map(|it| &*it.body), Some("bob"));
+    }
+
+    #[test]
+    fn the_stack_of_a_trap_names_its_functions() -> wasmtime::Result<()> {
+        let engine = crate::runtime::new(Strategy::Cranelift, None)?;
+        let wat = "(module (func $inner unreachable) (func $outer call $inner) (start $outer))";
+        let module = Module::new(&engine, wat::parse_str(wat)?)?;
+        let mut store = Store::new(&engine, ());
+        store.set_epoch_deadline(1);
+        let trap = Instance::new(&mut store, &module, &[]).expect_err("a trap");
+        let expected = "WebAssembly stack:\n  inner (function 0)\n  outer (function 1)";
+        assert_eq!(stack(&trap).as_deref(), Some(expected));
+        Ok(())
     }
 }
