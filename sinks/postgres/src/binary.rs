@@ -1,5 +1,6 @@
 //! The binary format of COPY. The server reads it in about half the time of the text format.
 
+use itoa::Buffer;
 use mz_sink_guest::{ColumnType, ValueRef};
 
 use crate::cell::Cells;
@@ -74,10 +75,10 @@ impl Rows {
 
     /// Appends a row.
     pub fn write(&self, cells: &mut Cells<'_>, change: &Change, out: &mut Vec<u8>) {
-        out.extend_from_slice(&(self.columns.len() as i16).to_be_bytes());
+        append(out, (self.columns.len() as i16).to_be_bytes());
         for (at, wire) in self.columns.iter().enumerate() {
             let start = out.len();
-            out.extend_from_slice(&[0; 4]);
+            append(out, [0; 4]);
             let length = match write(*wire, at, cells, change, out) {
                 Some(()) => (out.len() - start - 4) as i32,
                 None => -1,
@@ -107,7 +108,7 @@ fn write(
         Source::View(source) => cells.chunk.columns().get(source)?.get(change.row)?,
         Source::Count => ValueRef::Int(change.count),
         Source::RowId => {
-            out.extend_from_slice(&change.id.to_be_bytes());
+            append(out, change.id.to_be_bytes());
             return Some(());
         }
     };
@@ -116,32 +117,30 @@ fn write(
         (ValueRef::Text(text), _) => write_numeric(text, out),
         (ValueRef::Bytes(bytes), _) => out.extend_from_slice(bytes),
         (ValueRef::Bool(value), _) => out.push(value.into()),
-        (ValueRef::Float(value), Wire::Float4) => {
-            out.extend_from_slice(&(value as f32).to_be_bytes());
-        }
-        (ValueRef::Float(value), _) => out.extend_from_slice(&value.to_be_bytes()),
-        (ValueRef::Int(value), Wire::Numeric) => {
-            write_numeric(itoa::Buffer::new().format(value), out);
-        }
-        (ValueRef::Uint(value), Wire::Numeric) => {
-            write_numeric(itoa::Buffer::new().format(value), out);
-        }
+        (ValueRef::Float(value), Wire::Float4) => append(out, (value as f32).to_be_bytes()),
+        (ValueRef::Float(value), _) => append(out, value.to_be_bytes()),
+        (ValueRef::Int(value), Wire::Numeric) => write_numeric(Buffer::new().format(value), out),
+        (ValueRef::Uint(value), Wire::Numeric) => write_numeric(Buffer::new().format(value), out),
         (ValueRef::Int(value), wire) => write_integer(value, wire, out),
         (ValueRef::Uint(value), wire) => write_integer(value as i64, wire, out),
     }
     Some(())
 }
 
+/// When optimised for size, `extend_from_slice` would call into the host to copy these few bytes.
+#[inline(never)]
+fn append<const N: usize>(out: &mut Vec<u8>, bytes: [u8; N]) {
+    out.extend(bytes);
+}
+
 /// The casts cannot overflow, because the column is wide enough for every value.
 fn write_integer(value: i64, wire: Wire, out: &mut Vec<u8>) {
     match wire {
-        Wire::Int2 => out.extend_from_slice(&(value as i16).to_be_bytes()),
-        Wire::Int4 => out.extend_from_slice(&(value as i32).to_be_bytes()),
-        Wire::Date => out.extend_from_slice(&((value - EPOCH_DAYS) as i32).to_be_bytes()),
-        Wire::Timestamp => {
-            out.extend_from_slice(&(value - EPOCH_DAYS * MICROS_PER_DAY).to_be_bytes());
-        }
-        _ => out.extend_from_slice(&value.to_be_bytes()),
+        Wire::Int2 => append(out, (value as i16).to_be_bytes()),
+        Wire::Int4 => append(out, (value as i32).to_be_bytes()),
+        Wire::Date => append(out, ((value - EPOCH_DAYS) as i32).to_be_bytes()),
+        Wire::Timestamp => append(out, (value - EPOCH_DAYS * MICROS_PER_DAY).to_be_bytes()),
+        _ => append(out, value.to_be_bytes()),
     }
 }
 
@@ -166,10 +165,10 @@ fn write_numeric(text: &str, out: &mut Vec<u8>) {
     const INVALID: u16 = 1;
     const PLACES: [u16; 4] = [1, 10, 100, 1000];
     let mut head = |groups: usize, weight: i16, sign: u16, scale: usize| {
-        out.extend_from_slice(&(groups as u16).to_be_bytes());
-        out.extend_from_slice(&weight.to_be_bytes());
-        out.extend_from_slice(&sign.to_be_bytes());
-        out.extend_from_slice(&(scale as u16).to_be_bytes());
+        append(out, (groups as u16).to_be_bytes());
+        append(out, weight.to_be_bytes());
+        append(out, sign.to_be_bytes());
+        append(out, (scale as u16).to_be_bytes());
     };
     if text == "NaN" {
         return head(0, 0, NAN, 0);
@@ -205,6 +204,6 @@ fn write_numeric(text: &str, out: &mut Vec<u8>) {
     let weight = if zeros == count { 0 } else { weight };
     head(end - zeros, weight, sign, fraction.len());
     for group in &groups[zeros..end] {
-        out.extend_from_slice(&group.to_be_bytes());
+        append(out, group.to_be_bytes());
     }
 }
