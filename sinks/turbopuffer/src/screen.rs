@@ -210,13 +210,15 @@ fn screen_attribute(
             }
         }
         (Encoding::Vector { dimensions }, Values::Texts(texts)) => {
+            let dimensions = dimensions as usize;
             for row in 0..chunk.len() {
-                let numbers = (!column.is_null(row)).then(|| vector::parsed(texts.get(row)));
+                let parse = || vector::parsed(texts.get(row), dimensions);
+                let numbers = (!column.is_null(row)).then(parse);
                 let is_deleted = chunk.op(row) == Op::Delete;
                 let why = match numbers {
                     None if is_deleted => continue,
                     None => "is null, and every document must have a vector",
-                    Some(Some(numbers)) if numbers.len() == dimensions as usize => {
+                    Some(Some(numbers)) if numbers.len() == dimensions => {
                         vectors.insert((attribute.column, row), numbers);
                         continue;
                     }

@@ -1,5 +1,8 @@
 //! Vectors: how they are declared, written, and read from a column's text.
 
+#[cfg(target_feature = "simd128")]
+mod simd;
+
 use std::collections::HashMap;
 
 use base64_simd::STANDARD;
@@ -80,52 +83,38 @@ pub(crate) fn sparse(ty: &Type, text: &str) -> Option<Value> {
 
 /// The little-endian numbers of an array or list as Materialize writes it, such as `{0.25,-1e-3}`. `None` unless
 /// all of them are finite. The shared decoder would scan each number once more, to find its end.
+///
+/// `dimensions` is the expected count, and does not affect the result.
 #[inline(never)]
-pub(crate) fn parsed(text: &str) -> Option<Vec<[u8; 4]>> {
+pub(crate) fn parsed(text: &str, dimensions: usize) -> Option<Vec<[u8; 4]>> {
     let mut rest = text.strip_prefix('{')?.strip_suffix('}')?.as_bytes();
-    let mut numbers = Vec::with_capacity(rest.len() / 8);
+    let (mut numbers, mut count) = (vec![[0; 4]; dimensions], 0);
     while !rest.is_empty() {
+        #[cfg(target_feature = "simd128")]
+        {
+            count += simd::parse_fractions(&mut rest, &mut numbers[count..]);
+        }
         let (number, len) = parse_f32(rest)?;
-        numbers.push(number.to_le_bytes());
+        match numbers.get_mut(count) {
+            Some(slot) => *slot = number.to_le_bytes(),
+            None => numbers.push(number.to_le_bytes()),
+        }
+        count += 1;
         rest = match &rest[len..] {
             [] => break,
             [b',', rest @ ..] if !rest.is_empty() => rest,
             _ => return None,
         };
     }
+    numbers.truncate(count);
     Some(numbers)
 }
 
-/// The usual element of an embedding, such as `-0.0123`, and its length. It reads eight digits at a time,
-/// because a loop would mispredict the end of most numbers.
-///
-/// Up to 15 digits, padded to 16 with zeros, are an even number below 2^54. That and 10^16 are exact in an
-/// `f64`, so the quotient is correctly rounded.
-#[inline]
-fn parse_fraction(text: &[u8]) -> Option<(f64, usize)> {
-    let sign = usize::from(text.first() == Some(&b'-'));
-    let digits: &[u8; 16] = text[sign..].strip_prefix(b"0.")?.first_chunk()?;
-    let (high, high_count) = leading_digits(*digits.first_chunk()?);
-    let (low, low_count) = leading_digits(*digits.last_chunk()?);
-    let continues = high_count / 8;
-    let number = high * 100_000_000 + low * continues as u64;
-    let count = high_count + low_count * continues;
-    let value = (number as i64 as f64 / 1e16).copysign(0.5 - sign as f64);
-    (count > 0 && digits.get(count) == Some(&b',')).then_some((value, sign + 2 + count))
-}
-
-/// The value of the leading ASCII digits, padded to eight with zeros on the right, and their count.
-#[inline]
-fn leading_digits(bytes: [u8; 8]) -> (u64, usize) {
-    const EACH_BYTE: u64 = u64::MAX / 0xff;
-    let values = u64::from_le_bytes(bytes) ^ (EACH_BYTE * u64::from(b'0'));
-    // The high bit of each byte above 9. A carry only affects the bytes after the first of them.
-    let others = (values | values.wrapping_add(EACH_BYTE * 0x76)) & (EACH_BYTE * 0x80);
-    let digits = values & ((others & others.wrapping_neg()) >> 7).wrapping_sub(1);
-    let pairs = (digits * 10 + (digits >> 8)) & 0x00ff_00ff_00ff_00ff;
-    let fours = (pairs * 100 + (pairs >> 16)) & 0x0000_ffff_0000_ffff;
-    let number = (fours.wrapping_mul(10_000) + (fours >> 32)) & 0xffff_ffff;
-    (number, others.trailing_zeros() as usize / 8)
+/// Whether `wide` is halfway between two normal `f32` values.
+#[inline(always)]
+fn is_tie(wide: f64) -> bool {
+    const DROPPED_BITS: u32 = f64::MANTISSA_DIGITS - f32::MANTISSA_DIGITS;
+    (wide.to_bits() as u32) << (32 - DROPPED_BITS) == 1 << 31
 }
 
 /// The finite number at the start of `text`, and its length.
@@ -134,10 +123,8 @@ fn leading_digits(bytes: [u8; 8]) -> (u64, usize) {
 /// with as many digits takes one division. Rounding twice can only differ at a tie.
 #[inline]
 fn parse_f32(text: &[u8]) -> Option<(f32, usize)> {
-    const DROPPED_BITS: u32 = f64::MANTISSA_DIGITS - f32::MANTISSA_DIGITS;
-    let (wide, len) = parse_fraction(text).or_else(|| fast_float2::parse_partial(text).ok())?;
-    let is_tie = wide.to_bits().trailing_zeros() == DROPPED_BITS - 1;
-    let number = if is_tie || wide.abs() < f64::from(f32::MIN_POSITIVE) {
+    let (wide, len): (f64, _) = fast_float2::parse_partial(text).ok()?;
+    let number = if is_tie(wide) || wide.abs() < f64::from(f32::MIN_POSITIVE) {
         fast_float2::parse(&text[..len]).ok()?
     } else {
         wide as f32
@@ -151,9 +138,9 @@ mod tests {
 
     #[test]
     fn arrays_and_lists_of_finite_numbers_are_vectors() {
-        assert_eq!(parsed("{}"), Some(vec![]));
+        assert_eq!(parsed("{}", 2), Some(vec![]));
         assert_eq!(
-            parsed("{0.25,-1e-3,7}"),
+            parsed("{0.25,-1e-3,7}", 2),
             Some([0.25, -1e-3, 7.0].map(f32::to_le_bytes).to_vec())
         );
         for text in [
@@ -167,7 +154,7 @@ mod tests {
             "{{1},{2}}",
             "{1e99}",
         ] {
-            assert_eq!(parsed(text), None, "{text}");
+            assert_eq!(parsed(text, 2), None, "{text}");
         }
     }
 

@@ -272,3 +272,54 @@ async fn a_char_tenant_is_routed_without_its_padding_across_a_restart() {
         assert_eq!(json!([row["k"], row["v"]]), json!(["acme  ", v]), "{found}");
     }
 }
+
+/// The component parses most numbers with SIMD instructions, which the sink's native tests cannot run.
+#[tokio::test(flavor = "multi_thread")]
+async fn vectors_keep_the_exact_bits_of_every_number() {
+    const DIMENSIONS: usize = 500;
+    let spread = (0..1500_u32).map(|n| {
+        let fraction = f64::from(n.wrapping_mul(0x9e37_79b9)) / f64::from(u32::MAX);
+        format!("{fraction:.*}", 1 + n as usize % 15)
+    });
+    // An `f64` rounds each of these to a point halfway between two `f32` values.
+    let ties = (0..100_000).filter_map(|n| {
+        let tie = 0.5 + (f64::from(n) + 0.5) / f64::from(1 << 24);
+        Some(format!("{tie:.13}")).filter(|text| text.parse() == Ok(tie))
+    });
+    let others = "0 1 1.5 10.25 0.5 1e-7 1.25e-30 0.0000000000001 0.9999999999999".split(' ');
+    let texts = others.map(String::from).chain(ties).chain(spread);
+    let texts = Vec::from_iter(texts.flat_map(|text| [format!("-{text}"), text]));
+    let vectors = Vec::from_iter(texts.chunks_exact(DIMENSIONS));
+
+    let world = World::start().await.unwrap();
+    let columns = [("k", "int"), ("v", "float8[]")];
+    let table = world.table(&columns).await.unwrap();
+    for (k, vector) in vectors.iter().enumerate() {
+        let (name, vector) = (&table.name, vector.join(","));
+        let insert = format!("INSERT INTO {name} VALUES ({k}, '{{{vector}}}')");
+        world.sql(&[&insert]).await.unwrap();
+    }
+    let config = world.config(&table).unwrap() + &format!("vectors.v.dimensions = {DIMENSIONS}\n");
+    let config = edited(
+        &config,
+        "[component]",
+        "[component]\nfile = 'builtin:turbopuffer'",
+    );
+    run(&world, &config, "run --once").await.assert_clean();
+
+    let namespace = world.target.committed().await.unwrap().unwrap().namespace;
+    let url = format!("{}/v2/namespaces/{namespace}", world.turbopuffer.url());
+    let request = reqwest::Client::new().post(url + "/query");
+    let query = json!({ "limit": 100, "include_attributes": true });
+    let response = request.bearer_auth(API_KEY).json(&query).send().await;
+    let found: Value = response.unwrap().json().await.unwrap();
+    let rows = found["rows"].as_array().unwrap();
+    assert_eq!(rows.len(), vectors.len());
+    for (row, texts) in rows.iter().zip(vectors) {
+        for (at, text) in texts.iter().enumerate() {
+            let stored = row["v"][at].as_f64().unwrap() as f32;
+            let expected: f32 = text.parse().unwrap();
+            assert_eq!(stored.to_bits(), expected.to_bits(), "{text}");
+        }
+    }
+}
