@@ -10,7 +10,7 @@ use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
-use mz_sink_protocol::chunk::Chunk;
+use mz_sink_protocol::chunk::{Chunk, ColumnData, Packed, Values};
 use mz_sink_protocol::release::SegmentId;
 
 use crate::disk::blocking;
@@ -19,6 +19,9 @@ use crate::spill_total::{Charge, SpillTotal};
 
 /// A file is full when it is this large, in bytes.
 const FILE_BYTES: u64 = 64 << 20;
+
+/// The strings of a column are written and read in place if they have at least this many bytes.
+const IN_PLACE_BYTES: usize = 64 << 10;
 
 /// Stores rows that do not fit into memory. Each call may block.
 pub trait SpillStore: Send + Sync {
@@ -54,6 +57,7 @@ struct SpillFile {
 struct Location {
     file: Arc<SpillFile>,
     offset: u64,
+    /// The length of the encoded chunk, without the strings that follow it.
     len: usize,
 }
 
@@ -93,9 +97,36 @@ impl SpillFiles {
     }
 }
 
+/// Splits `rows` into a copy without the strings of large text columns, and those strings.
+fn split_strings(rows: &Chunk) -> (Chunk, Vec<&[u8]>) {
+    let (mut columns, mut strings) = (Vec::new(), Vec::new());
+    for ColumnData { validity, values } in &rows.columns {
+        let values = match values {
+            Values::Texts(Packed { offsets, data }) if data.len() >= IN_PLACE_BYTES => {
+                strings.push(data.as_slice());
+                let (offsets, data) = (offsets.clone(), Vec::new());
+                Values::Texts(Packed { offsets, data })
+            }
+            values => values.clone(),
+        };
+        let validity = validity.clone();
+        columns.push(ColumnData { validity, values });
+    }
+    let rest = Chunk {
+        view: rows.view,
+        timestamps: rows.timestamps.clone(),
+        ops: rows.ops.clone(),
+        counts: rows.counts.clone(),
+        ordinals: rows.ordinals.clone(),
+        columns,
+    };
+    (rest, strings)
+}
+
 impl SpillStore for SpillFiles {
     fn write(&self, id: SegmentId, rows: &Chunk) -> io::Result<()> {
-        let bytes = postcard::to_stdvec(rows).map_err(io::Error::other)?;
+        let (rest, strings) = split_strings(rows);
+        let bytes = postcard::to_stdvec(&rest).map_err(io::Error::other)?;
         let current = lock(&self.files).current.take();
         // Use smaller files when space is scarce, because a file is freed only once all its rows
         // are deleted.
@@ -107,16 +138,20 @@ impl SpillStore for SpillFiles {
                 (Arc::new(SpillFile { file, charge }), 0)
             }
         };
-        file.charge.add(bytes.len() as u64)?;
-        // The lock is not held here, so that a sink can read other rows at the same time.
-        file.file.write_all_at(&bytes, offset)?;
+        let mut end = offset;
+        for part in [bytes.as_slice()].into_iter().chain(strings) {
+            file.charge.add(part.len() as u64)?;
+            // The lock is not held here, so that a sink can read other rows at the same time.
+            file.file.write_all_at(part, end)?;
+            end += part.len() as u64;
+        }
         let location = Location {
             file: file.clone(),
             offset,
             len: bytes.len(),
         };
         let mut files = lock(&self.files);
-        files.current = Some((file, offset + bytes.len() as u64));
+        files.current = Some((file, end));
         files.locations.insert(id, location);
         Ok(())
     }
@@ -128,7 +163,18 @@ impl SpillStore for SpillFiles {
         };
         let mut bytes = vec![0; len];
         file.file.read_exact_at(&mut bytes, offset)?;
-        postcard::from_bytes(&bytes).map_err(io::Error::other)
+        let mut rows: Chunk = postcard::from_bytes(&bytes).map_err(io::Error::other)?;
+        let mut end = offset + len as u64;
+        for column in &mut rows.columns {
+            if let Values::Texts(Packed { offsets, data }) = &mut column.values
+                && let (Some(&len), []) = (offsets.last(), data.as_slice())
+            {
+                *data = vec![0; len as usize];
+                file.file.read_exact_at(data, end)?;
+                end += u64::from(len);
+            }
+        }
+        Ok(rows)
     }
 
     fn forget(&self, ids: &[SegmentId]) {
@@ -212,5 +258,37 @@ impl Spill {
     /// Deletes rows from the disk.
     pub(crate) fn forget(&self, ids: &[SegmentId]) {
         self.store.forget(ids);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use mz_sink_protocol::types::ColumnType;
+
+    use super::*;
+
+    #[test]
+    fn large_small_and_empty_text_columns_are_read_as_they_were_written() -> io::Result<()> {
+        let chunk = |lengths: [usize; 4]| {
+            let mut chunk = Chunk::new(3, &[const { ColumnType::Text }; 4]);
+            (chunk.timestamps, chunk.ops, chunk.ordinals) = (vec![5], vec![0], vec![7]);
+            for ((column, len), byte) in chunk.columns.iter_mut().zip(lengths).zip(b'a'..) {
+                let mut texts = Packed::default();
+                texts.push(&vec![byte; len]);
+                (column.values, column.validity) = (Values::Texts(texts), Some(vec![1]));
+            }
+            chunk
+        };
+        let large = IN_PLACE_BYTES;
+        let chunks = [[large, 0, large - 1, large + 1], [0, 1, large, 0], [0; 4]].map(chunk);
+        assert_eq!(split_strings(&chunks[0]).1.len(), 2);
+        let files = SpillFiles::open(std::env::temp_dir())?;
+        for (id, chunk) in (0..).zip(&chunks) {
+            files.write(id, chunk)?;
+        }
+        for (id, chunk) in (0..).zip(&chunks) {
+            assert_eq!(files.read(id)?, *chunk);
+        }
+        Ok(())
     }
 }
