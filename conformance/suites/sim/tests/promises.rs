@@ -63,6 +63,7 @@ fn a_conflict_is_tried_again_after_a_quota_has_cut_its_retries_short() {
         "parents reject resume [] [0=a 1=^2 2=^0] run nights=2,changing=0",
         "parents reject resume [0=^1 1=a 2=^0] nights=1",
         "parents fail resume [0=^1 1=^2 2=a] nights=1",
+        "parents reject resume [] [0=^1 1=bad] run run,quota=1 lose-history",
     ]);
 }
 

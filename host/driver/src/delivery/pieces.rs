@@ -204,11 +204,15 @@ impl<S: Sink> Delivery<'_, S> {
             match retry.refusal {
                 _ if position >= first_optional => {}
                 Refusal::Rejected(rejection) => {
-                    batch.keep_letter(&row, 0, &rejection).map_err(not_kept)?;
+                    let view = &self.write.views[row.view as usize];
+                    let was_owed = self.set_conflict(&row, 0, false);
+                    let ledger = self.piece_ledger().filter(|_| was_owed);
+                    if !ledger.is_some_and(|ledger| ledger.has_letter(view, &row)) {
+                        batch.keep_letter(&row, 0, &rejection).map_err(not_kept)?;
+                    }
                     // A conflict whose retries were cut short gets one more attempt. Further ones
                     // would let rows that always conflict use up every quota.
-                    let is_cut_short = !is_final && CONFLICTS.contains(&&*rejection.category);
-                    if !self.set_conflict(&row, 0, false) && is_cut_short {
+                    if !was_owed && !is_final && CONFLICTS.contains(&&*rejection.category) {
                         self.set_conflict(&row, 0, true);
                     }
                 }

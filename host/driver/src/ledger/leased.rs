@@ -173,6 +173,16 @@ impl Ledger {
         earlier.is_some()
     }
 
+    /// Whether the first row of `chunk` had an open dead letter when this attempt began.
+    pub(crate) fn has_letter(&self, view: &View, chunk: &Chunk) -> bool {
+        let mut key = Vec::new();
+        self.codec(view).key(chunk, 0, &mut key);
+        let letters = self.pending.as_ref().map(|pending| &pending.letters);
+        let letters = letters.and_then(|letters| letters.get(chunk.view as usize));
+        let letter = letters.and_then(|letters| letters.find(&key, view, chunk, 0));
+        letter.is_some_and(|letter| letter.has_row)
+    }
+
     /// Returns the time since which the rows with conflicts have been retried without success.
     pub(crate) fn round_start(&self) -> Option<Timestamp> {
         self.log.manifest.round_start
