@@ -205,15 +205,10 @@ impl<S: Sink> Delivery<'_, S> {
                 _ if position >= first_optional => {}
                 Refusal::Rejected(rejection) => {
                     let view = &self.write.views[row.view as usize];
-                    let was_owed = self.set_conflict(&row, 0, false);
-                    let ledger = self.piece_ledger().filter(|_| was_owed);
-                    if !ledger.is_some_and(|ledger| ledger.has_letter(view, &row)) {
+                    let is_cut_short = !is_final && CONFLICTS.contains(&&*rejection.category);
+                    let ledger = self.piece_ledger();
+                    if !ledger.is_some_and(|ledger| ledger.end_rejected(view, &row, is_cut_short)) {
                         batch.keep_letter(&row, 0, &rejection).map_err(not_kept)?;
-                    }
-                    // A conflict whose retries were cut short gets one more attempt. Further ones
-                    // would let rows that always conflict use up every quota.
-                    if !was_owed && !is_final && CONFLICTS.contains(&&*rejection.category) {
-                        self.set_conflict(&row, 0, true);
                     }
                 }
                 Refusal::Failed(error) => {
@@ -225,13 +220,6 @@ impl<S: Sink> Delivery<'_, S> {
         }
         batch.report_progress();
         failure.map_or(Ok(()), |error| Err(error.into()))
-    }
-
-    /// See [`Ledger::set_conflict`].
-    fn set_conflict(&mut self, chunk: &Chunk, row: usize, is_owed: bool) -> bool {
-        let view = &self.write.views[chunk.view as usize];
-        let ledger = self.piece_ledger();
-        ledger.is_some_and(|ledger| ledger.set_conflict(view, chunk, row, is_owed))
     }
 
     /// Marks, sends and confirms some `rows` of `batch`. Returns false if one of several has met a
@@ -331,11 +319,14 @@ impl<S: Sink> Delivery<'_, S> {
             if let Some(earlier) = queued.filter(|at| *at < position) {
                 settled.insert(earlier..earlier + 1);
             }
-            match refusal_of(index) {
+            let refusal = refusal_of(index);
+            let is_owed = matches!(refusal, Some(Some(Refusal::Failed(_))));
+            let has_changed = is_owed || (queued.is_some() && refusal.is_none());
+            if let Some(ledger) = self.piece_ledger().filter(|_| has_changed) {
+                ledger.set_conflict(view, &select(chunk, row..row + 1), is_owed);
+            }
+            match refusal {
                 Some(Some(refusal)) => {
-                    if matches!(refusal, Refusal::Failed(_)) {
-                        self.set_conflict(chunk, row, true);
-                    }
                     let retry = Retry {
                         position,
                         row: select(chunk, row..row + 1),
@@ -346,9 +337,6 @@ impl<S: Sink> Delivery<'_, S> {
                 }
                 Some(None) => {}
                 None => {
-                    if queued.is_some() {
-                        self.set_conflict(chunk, row, false);
-                    }
                     let after = chunk.timestamps[row].saturating_add(1);
                     (letters.iter()).for_each(|letters| letters.close(view, chunk, row, after));
                 }

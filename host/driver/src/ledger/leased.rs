@@ -153,18 +153,12 @@ impl Ledger {
         Ok(())
     }
 
-    /// Records in memory whether the batch owes a `row` of `chunk` another attempt after a conflict.
-    /// Returns whether it did before.
-    pub(crate) fn set_conflict(
-        &mut self,
-        view: &View,
-        chunk: &Chunk,
-        row: usize,
-        is_owed: bool,
-    ) -> bool {
+    /// Records in memory whether the batch owes `row` another attempt after a conflict. Returns
+    /// whether it did before.
+    pub(crate) fn set_conflict(&mut self, view: &View, row: &Chunk, is_owed: bool) -> bool {
         let (mut codec, mut key) = (self.codec(view), Vec::new());
-        codec.key(chunk, row, &mut key);
-        let change = Manifest::conflict_key(chunk.view, &key, codec.version(chunk, row).state);
+        codec.key(row, 0, &mut key);
+        let change = Manifest::conflict_key(row.view, &key, codec.version(row, 0).state);
         let manifest = &mut self.log.manifest;
         let earlier = match manifest.sequence.filter(|_| is_owed) {
             Some(now) => manifest.conflict_times.insert(change, now),
@@ -173,13 +167,18 @@ impl Ledger {
         earlier.is_some()
     }
 
-    /// Whether the first row of `chunk` had an open dead letter when this attempt began.
-    pub(crate) fn has_letter(&self, view: &View, chunk: &Chunk) -> bool {
+    /// Records that a queued `row` stays rejected, and returns whether it has its dead letter already.
+    /// A conflict whose retries were cut short gets only one more attempt, so that rows which always
+    /// conflict cannot use up every quota.
+    pub(crate) fn end_rejected(&mut self, view: &View, row: &Chunk, is_cut_short: bool) -> bool {
+        if !self.set_conflict(view, row, false) {
+            self.set_conflict(view, row, is_cut_short);
+            return false;
+        }
         let mut key = Vec::new();
-        self.codec(view).key(chunk, 0, &mut key);
-        let letters = self.pending.as_ref().map(|pending| &pending.letters);
-        let letters = letters.and_then(|letters| letters.get(chunk.view as usize));
-        let letter = letters.and_then(|letters| letters.find(&key, view, chunk, 0));
+        self.codec(view).key(row, 0, &mut key);
+        let letters = (self.pending.iter()).find_map(|it| it.letters.get(row.view as usize));
+        let letter = letters.and_then(|letters| letters.find(&key, view, row, 0));
         letter.is_some_and(|letter| letter.has_row)
     }
 

@@ -1,8 +1,7 @@
 //! Reads the target, page by page.
 //!
 //! With PostgreSQL, the server's query and the sink's conversion to JSON cannot overlap, and limit
-//! the speed. Column arrays, rows joined as text, more memory and higher allocator thresholds each gain
-//! less than a tenth.
+//! the speed. Column arrays, joined rows, more memory and allocator tuning each gain less than a tenth.
 
 use std::collections::HashSet;
 use std::sync::atomic::Ordering::Relaxed;
