@@ -27,16 +27,14 @@ impl Ledger {
         let (keys, versions): (Vec<_>, Vec<_>) = rows.iter().map(encode).unzip();
         let runs = self.table(view).map(|table| table.runs.clone());
         let entries = self.log.look_up(&runs.unwrap_or_default(), &keys).await?;
-        let letters = self.pending.as_ref().map(|pending| &pending.letters);
-        let conflicts = &self.log.manifest.conflict_times;
         let record = |(index, entries): (usize, Entries)| {
             let (key, version, (chunk, row)) = (&keys[index], versions[index], rows[index]);
-            let letters = letters.and_then(|letters| letters.get(chunk.view as usize));
+            let letters = (self.pending.iter()).find_map(|it| it.letters.get(chunk.view as usize));
             let change = Manifest::conflict_key(chunk.view, key, version.state);
             let record = KeyRecord {
                 entries,
                 letter: letters.and_then(|letters| letters.find(key, view, chunk, row)),
-                conflict: conflicts.get(&change).copied(),
+                conflict: self.log.manifest.conflict_times.get(&change).copied(),
             };
             (version, record)
         };
