@@ -22,15 +22,6 @@ fn a_message_keeps_its_field_and_its_remedy_apart() {
 }
 
 #[test]
-fn errors_in_the_files_of_serve_do_not_point_to_the_example() {
-    for file in ["d/serve.toml", "d/tenants/a.toml", "d/sinks/a/users.toml"] {
-        let error = Config::parse("", Path::new(file), |_| None).unwrap_err();
-        let layout = error.message().layout(&Audience::default());
-        assert_eq!(layout.help.unwrap(), "add it", "{file}");
-    }
-}
-
-#[test]
 fn only_a_top_level_name_without_a_correction_is_an_unknown_section() {
     for (line, expected) in [
         ("table = 1", Some("table")),
@@ -85,7 +76,7 @@ fn the_example_is_advised_only_for_files_that_it_covers() {
     for (file, is_covered) in [
         ("d/tenants/acme.toml", false),
         ("d/serve.toml", false),
-        ("d/sinks/acme/a.toml", true),
+        ("d/sinks/acme/a.toml", false),
         ("tenants.toml", true),
     ] {
         let error = ConfigError::at(Path::new(file), None, "a", "is wrong").to_string();

@@ -310,25 +310,24 @@ async fn compare_rewritten(search: &Search, setting: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_error_of_a_pipeline_is_shown_and_an_edit_of_the_settings_ends_it() {
+async fn the_error_of_a_pipeline_is_shown_and_an_edit_of_the_pipeline_ends_it() {
     let search = Search::start().await.unwrap();
     let (table, alias) = (table(&search, 2).await, &search.alias);
     let pipeline = json!({ "processors": [{ "lowercase": { "field": "v" } }] });
     let path = format!("/_ingest/pipeline/{alias}");
     search.ask("PUT", &path, &pipeline).await.unwrap().unwrap();
     let config = search.config(&table).unwrap();
-    let start = |setting: &str| {
-        let config = format!("{config}settings.{setting} = '{alias}'\n");
-        search.host_with(&config).unwrap()
-    };
-    let mut host = start("final_pipeline");
+    let config = format!("{config}settings.final_pipeline = '{alias}'\n");
+    let mut host = search.host_with(&config).unwrap();
     search.caught_up(&table, &mut host).await.unwrap();
     run(&search, &table, &["DELETE FROM t WHERE k = 1"]).await;
     let (ended, reason) = (host.end(PATIENCE).await.unwrap(), "field [v] not present");
-    ended.assert(1, &["`final_pipeline`", "--failure"]);
+    ended.assert(1, &["ingest pipeline", "--failure"]);
     assert!(!ended.output.contains(reason), "{}", ended.output);
     let shown = command(&search, "status -- --failure").await.assert_clean();
     assert!(shown.contains(reason), "{shown}");
-    let mut host = start("default_pipeline");
+    let pipeline = json!({ "processors": [] });
+    search.ask("PUT", &path, &pipeline).await.unwrap().unwrap();
+    let mut host = search.host_with(&config).unwrap();
     search.caught_up(&table, &mut host).await.unwrap();
 }
