@@ -102,9 +102,6 @@ impl<S: Sink> Delivery<'_, S> {
         if is_leased {
             let sent = self.send_pieces(&mut rows).instrument(span.clone()).await;
             if let Some(ledger) = self.piece_ledger() {
-                if sent.is_err() {
-                    ledger.record_allowance(prepare);
-                }
                 let progress = rows.progress();
                 ledger.end_pieces(progress, sent.as_ref().err()).await;
             }

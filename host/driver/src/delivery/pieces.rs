@@ -55,13 +55,17 @@ impl<S: Sink> Delivery<'_, S> {
                 sent = self.send_rows(batch, first_optional).await;
             }
         }
-        if sent.is_ok() {
+        let has_sent_required = sent.is_ok();
+        if has_sent_required {
             sent = self.send_rows(batch, u64::MAX).await;
-            if let Some(code) = temporary_failure(&sent) {
-                tracing::info!(code, "not every dead letter was tried again");
-                prepare.piece_size().failed();
-                sent = Ok(());
-            }
+        }
+        if let Some(ledger) = self.piece_ledger().filter(|_| sent.is_err()) {
+            ledger.record_allowance(prepare);
+        }
+        if let Some(code) = temporary_failure(&sent).filter(|_| has_sent_required) {
+            tracing::info!(code, "not every dead letter was tried again");
+            prepare.piece_size().failed();
+            sent = Ok(());
         }
         let ended = self.end_retries(batch, sent.is_ok());
         // A quota must not hide a conflict that no row can end.
