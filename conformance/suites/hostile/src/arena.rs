@@ -1,6 +1,7 @@
 //! Runs components between two servers: a simulated Materialize with one row, and the turbopuffer
 //! emulator with a checkpoint that the components must not change.
 
+use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -19,17 +20,17 @@ const PATIENCE: Duration = Duration::from_secs(60);
 const MEMORY: u64 = 400 << 20;
 
 /// The same limits for a randomly generated component.
-const ANY_PATIENCE: Duration = Duration::from_secs(5);
+const ANY_PATIENCE: Duration = Duration::from_secs(10);
 const ANY_MEMORY: u64 = 512 << 20;
 
 /// How often a run may exceed the time. On a busy machine this happens sometimes, but a hang
 /// repeats.
 const TRIES: u32 = 3;
 
-/// A randomly generated component may work: it gets rows for a while, and is then stopped.
+/// A randomly generated component runs with `--once`. One that never catches up is stopped.
 const STREAM: StopAfter = StopAfter {
     text: " starting: ",
-    time: Duration::from_millis(200),
+    time: Duration::from_secs(4),
 };
 
 /// The servers, and the checkpoint in the target.
@@ -118,7 +119,7 @@ impl Arena {
                 &format!("{}/{}", self.accomplice.url(), case.name),
             );
         replace(&mut config, &settings.parse()?)?;
-        let host = start(expected.command, &component, &folder, &config)?;
+        let host = start(&[expected.command.name()], &component, &folder, &config)?;
         let stop_after = expected.stop_after.as_deref().map(|text| StopAfter {
             text,
             time: Duration::ZERO,
@@ -159,9 +160,13 @@ impl Arena {
         replace(&mut config, &ANY_LIMITS.parse()?)?;
         let mut ends = Vec::new();
         for command in [Command::Inspect, Command::Check, Command::Run] {
+            let arguments: &[&str] = match command {
+                Command::Run => &["run", "--once"],
+                _ => &[command.name()],
+            };
             let mut tries = 0;
             let watched = loop {
-                let host = start(command, &component, &folder, &config)?;
+                let host = start(arguments, &component, &folder, &config)?;
                 let watched = watch::watch(host, ANY_PATIENCE, Some(STREAM)).await;
                 tries += 1;
                 if watched.is_ok() || tries == TRIES {
@@ -248,15 +253,11 @@ fn replace(config: &mut toml::Table, by: &toml::Table) -> Result<()> {
     Ok(())
 }
 
-fn start(command: Command, component: &Path, folder: &Path, config: &toml::Table) -> Result<Host> {
+fn start(command: &[&str], component: &Path, folder: &Path, config: &toml::Table) -> Result<Host> {
     let path = folder.join("mz-wasm-sink.toml");
     std::fs::write(&path, toml::to_string(config)?)?;
-    let arguments = [
-        command.name().as_ref(),
-        component.as_os_str(),
-        "--config".as_ref(),
-        path.as_os_str(),
-    ];
+    let mut arguments = Vec::from_iter(command.iter().map(OsStr::new));
+    arguments.extend([component.as_os_str(), "--config".as_ref(), path.as_os_str()]);
     Host::start_with(&arguments, folder)
 }
 
