@@ -183,13 +183,12 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
                 ));
             }
             let has = |name| settings::has_pipeline(&found.settings, name);
-            if has("final_pipeline")
-                || (has("default_pipeline") && !self.client.can_skip_pipeline(index)?)
-            {
+            let is_skipped = || self.client.can_skip_pipeline(index, &self.config.settings);
+            if has("final_pipeline") || (has("default_pipeline") && !is_skipped()?) {
                 warnings.push(format!(
-                    "tombstones pass through an ingest pipeline of index `{index}` that is final, is \
-                     unreadable, or may change ids or routing. They have no columns, and deleted rows stay \
-                     visible if it drops them or derives an id or routing from a column"
+                    "tombstones pass through an ingest pipeline of index `{index}` that is final, unreadable \
+                     or not in `settings`, or may change ids or routing. They have no columns, and deleted rows \
+                     stay visible if it drops them or derives an id or routing from a column"
                 ));
             }
             for (alias, mut given) in self.added_aliases(index)? {

@@ -134,21 +134,29 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
                 continue;
             };
             let stays = !info.snapshot_of.contains(&(view as u32));
-            for (name, value) in self.edits(&index, &record).0 {
+            let (edits, _) = self.edits(&index, &record);
+            for (name, value) in &edits {
                 self.check_not_fenced()?;
-                if has_prefix(&name, OF_CONTROL) {
-                    self.put_setting(&self.owner.control, &name, &value)?;
+                if has_prefix(name, OF_CONTROL) {
+                    self.put_setting(&self.owner.control, name, value)?;
                 }
-                if stays && self.put_setting(&index.name, &name, &value)? {
+                if stays && self.put_setting(&index.name, name, value)? {
                     // After a reset, the server may have stored its default.
                     let changed = self.client.describe(&index.name)?.unwrap_or_default();
-                    let digest = value_digest(changed.setting(&name));
-                    record.configured.remove(&name);
-                    record.digests.insert(name, digest);
+                    let digest = value_digest(changed.setting(name));
+                    record.configured.remove(name);
+                    record.digests.insert(name.clone(), digest);
                 }
             }
             if stays {
-                self.store_record(&index, record)?;
+                let stored = self.store_record(&index, record);
+                // Too low a field limit blocks the record, without which no later edit could undo it.
+                if matches!(stored, Err(Error::Permanent(_))) {
+                    for name in edits.keys() {
+                        self.put_setting(&index.name, name, index.setting(name))?;
+                    }
+                }
+                stored?;
                 let state = self.document.states.get_mut(&index.name);
                 state.and_then(|state| state.initial_settings.take());
             }
@@ -169,7 +177,7 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
         }
         changed.map_err(Trouble::of_idempotent)?;
         let fields = [("index", index), ("setting", name)];
-        self.log(Level::Info, "applied an edit of `settings`", &fields);
+        self.log(Level::Info, "changed a setting", &fields);
         Ok(true)
     }
 
@@ -181,12 +189,8 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
             let is_wanted = edits.contains_key(*name) || others.contains_key(*name);
             !record.is_complete && !is_wanted && has_prefix(name, TUNING)
         };
-        let warning = |names: Option<String>, then: &str| {
-            Some(format!(
-                "index `{}` differs from `settings` in {}; {then}",
-                index.name, names?
-            ))
-        };
+        let start = format!("index `{}` differs from `settings` in", index.name);
+        let warning = |names: Option<String>, then| Some(format!("{start} {}; {then}", names?));
         let warnings = [
             warning(listed(edits.keys()), EDITED),
             warning(listed(others.keys().filter(differs)), UNCHANGED),

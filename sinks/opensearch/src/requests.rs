@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use crate::client::{Client, Trouble, of_all_shards, unexpected};
-use crate::settings::{NO_PIPELINE, of_operator};
+use crate::settings::{self, NO_PIPELINE, Settings, of_operator};
 use crate::source::SourceFilter;
 
 /// The characters of a name that are percent-encoded in a path.
@@ -44,7 +44,7 @@ pub(crate) fn document_alias(index: &str) -> String {
 }
 
 /// The name of [`Owner`] in the `_meta` of a mapping.
-const OWNER: &str = "mz_wasm_sink";
+pub(crate) const OWNER: &str = "mz_wasm_sink";
 
 /// Aliases with their definitions.
 pub(crate) type Aliases = BTreeMap<String, Value>;
@@ -55,13 +55,6 @@ pub(crate) struct Owner {
     pub(crate) sink_id: String,
     /// The alias of the index with its checkpoint.
     pub(crate) control: String,
-}
-
-impl Owner {
-    /// The `_meta` of a mapping.
-    pub(crate) fn meta(&self) -> Value {
-        json!({ OWNER: self })
-    }
 }
 
 /// The properties of an index that restores and templates affect.
@@ -229,8 +222,11 @@ impl<H: Http> Client<H> {
 
     /// Whether tombstones can skip the default pipeline of `index`, which may refuse or drop them for their
     /// lack of columns. They cannot if it may change ids or routing, even through other code.
-    pub(crate) fn can_skip_pipeline(&self, index: &str) -> Result<bool, Error> {
+    pub(crate) fn can_skip_pipeline(&self, index: &str, given: &Settings) -> Result<bool, Error> {
         const INDIRECT: [&str; 3] = [r#""id":"#, r#""pipeline":"#, "metadata("];
+        if !settings::has_pipeline(&settings::configured(given), "default_pipeline") {
+            return Ok(false);
+        }
         let found = self.of_each(index, "?filter_path=*.settings.index.default_pipeline")?;
         let found = found.into_values().next().unwrap_or_default();
         let name = &found["settings"]["index"]["default_pipeline"];

@@ -23,7 +23,6 @@ use crate::lines::{self, Kind};
 use crate::readers::rows_alias;
 use crate::requests::segment;
 use crate::restores::Written;
-use crate::settings::{configured, has_pipeline};
 
 /// The maximum number of bytes pulled at once: enough for large requests, and small compared with a
 /// guest's memory.
@@ -267,8 +266,8 @@ impl<'a, H: Http + Clock + Log> Sending<'a, H> {
             && let Entry::Vacant(entry) = self.skips_pipeline.entry(view)
             && work.tombstones().any(|is_tombstone| is_tombstone)
         {
-            let has_pipeline = has_pipeline(&configured(&self.config.settings), "default_pipeline");
-            entry.insert(has_pipeline && self.client.can_skip_pipeline(&place.name)?);
+            let settings = &self.config.settings;
+            entry.insert(self.client.can_skip_pipeline(&place.name, settings)?);
         }
         Ok(self.skips_pipeline.get(&view) == Some(&true))
     }

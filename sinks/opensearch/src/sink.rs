@@ -17,7 +17,7 @@ use crate::fields::{self, Table};
 use crate::findings::Findings;
 use crate::readers::{add_rows_alias, rows_alias};
 use crate::reconcile::Record;
-use crate::requests::{Described, Owner};
+use crate::requests::{Described, OWNER, Owner};
 use crate::restores::{IndexState, Written};
 use crate::sending::Sending;
 use crate::settings::{self, Settings};
@@ -173,7 +173,7 @@ impl<H: Http + Clock + Log> Target for OpenSearch<H> {
         }
         let name = self.names[view].name(info, next);
         let mut mapping = self.tables[view].mapping.clone();
-        mapping["_meta"] = self.owner.meta();
+        mapping["_meta"] = json!({ OWNER: self.owner });
         let former = self.recorded(view)?;
         let mut settings = settings::of_rows(&self.config.settings, &mapping);
         let inherited = former.as_ref().map(|former| self.inherited(former));

@@ -94,6 +94,15 @@ fn a_delete_takes_no_more_requests_than_a_put_if_there_is_no_pipeline() {
 }
 
 #[test]
+fn a_pipeline_that_only_the_index_still_has_gets_the_warning_about_tombstones() {
+    let search = Search::emulated();
+    loaded(&search, piped());
+    assert_eq!(check_with(&search, piped()).unwrap(), "");
+    let warnings = check_with(&search, json!({})).unwrap();
+    assert!(warnings.contains("tombstones pass through"), "{warnings}");
+}
+
+#[test]
 fn another_pipeline_needs_a_snapshot() {
     let search = Search::emulated();
     loaded(&search, json!({}));

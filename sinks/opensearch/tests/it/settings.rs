@@ -138,6 +138,21 @@ fn an_invalid_edit_is_reported_with_the_reason_of_the_server() {
 }
 
 #[test]
+fn a_field_limit_that_the_index_exceeds_is_taken_back() {
+    const LIMIT: &str = "mapping.total_fields.limit";
+    let (search, enough) = (Search::start(), json!({ LIMIT: 50 }));
+    snapshot(&search, &enough);
+    let mut worker = Worker::start(&search, config(&json!({ LIMIT: 1 })));
+    let (_, _, message) = told(worker.change(200, &[("a", None)]).unwrap_err());
+    assert!(message.contains("Limit of total fields"), "{message}");
+    assert_eq!(setting(&search, "docs", LIMIT), "50");
+
+    let mut worker = Worker::start(&search, config(&enough));
+    worker.change(200, &[("a", None)]).unwrap();
+    assert_eq!(search.values(), []);
+}
+
+#[test]
 fn a_change_of_the_index_itself_is_not_undone() {
     let (search, settings) = (Search::emulated(), json!({ "max_result_window": 20 }));
     snapshot(&search, &settings);
