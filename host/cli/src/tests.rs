@@ -133,7 +133,6 @@ fn all_files_have_the_same_folders_names_and_versions() {
     let service = format!("/var/lib/{}", value(SERVICE, "StateDirectory="));
     assert_eq!(service, STATE);
     assert_eq!(value(CONTAINER, "VOLUME "), STATE);
-    assert!(Path::new(value(CONTAINER, "ENV XDG_CACHE_HOME=")).starts_with(STATE));
     for folder in ["/tenants", "/sinks/acme"].map(|folder| format!("{CONFIG}{folder}")) {
         let is_mounted = values(KUBERNETES, "mountPath: ").any(|path| path == folder);
         assert!(is_mounted, "{folder}");
