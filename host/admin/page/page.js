@@ -81,7 +81,7 @@ const look = (status) => lookOf(status.health.state);
 function deadLetters({ stored_dead_letters: count }) {
   if (!count) return "–";
   const delivered = count.stored - count.undelivered;
-  return number(count.stored) + (delivered ? `, of which ${number(delivered)} delivered since` : "");
+  return number(count.stored) + (delivered ? `, of which ${number(delivered)} superseded` : "");
 }
 
 function nextRetry({ next_retry_ms: wait }) {

@@ -249,7 +249,7 @@ impl<'a> Details<'a> {
         let letters = match self.letters.as_deref() {
             None => Message::new("not stored: dead_letter.path is not set"),
             Some(all @ [.., last]) => Message::from_guest(&last.message).after(format!(
-                "{}, of which {} delivered since; the latest was rejected at {} ({}): ",
+                "{}, of which {} superseded; the latest was rejected at {} ({}): ",
                 all.len(),
                 all.len() - self.position.dead_letters.unwrap_or(0),
                 output::time(last.change.time),
