@@ -141,24 +141,30 @@ pub fn write_json_string(text: &[u8], out: &mut Vec<u8>) {
     out.push(b'"');
 }
 
-/// Checks overlapping blocks, because vector instructions need a fixed length and no branch.
+/// Marks the high bit of each quote, backslash and control character in a little-endian word. A borrow can
+/// also mark later bytes, but the first mark is always a true match.
+#[inline(always)]
+pub fn escape_marks(word: &[u8; 8]) -> u64 {
+    let each = |byte: u8| u64::from_le_bytes([byte; 8]);
+    let below = |word: u64, limit| word.wrapping_sub(each(limit)) & !word & each(0x80);
+    let word = u64::from_le_bytes(*word);
+    below(word, b' ') | below(word ^ each(b'"'), 1) | below(word ^ each(b'\\'), 1)
+}
+
+/// Checks words instead of bytes, because the loops of a sink that is optimised for size are not vectorised.
 fn needs_escapes(text: &[u8]) -> bool {
-    #[inline(always)]
-    fn any(block: &[u8]) -> bool {
-        block.iter().fold(false, |any, &byte| {
-            any | (byte < b' ') | (byte == b'"') | (byte == b'\\')
-        })
-    }
-    match text.last_chunk::<16>() {
-        Some(last) => any(last) | any(&text[..text.len() & !15]),
-        None => any(text),
-    }
+    let Some(last) = text.last_chunk() else {
+        return text
+            .iter()
+            .any(|byte| matches!(byte, b'"' | b'\\' | ..b' '));
+    };
+    let words = text.as_chunks().0.iter();
+    words.fold(escape_marks(last), |all, word| all | escape_marks(word)) != 0
 }
 
 /// Like `extend_from_slice`, but faster for short slices in WebAssembly, where a copy of variable length is
-/// a call into the host.
+/// a call into the host. It is not `#[inline]`, because a sink that is optimised for size would make that call.
 #[doc(hidden)]
-#[inline]
 pub fn append(bytes: &[u8], out: &mut Vec<u8>) {
     #[inline(always)]
     fn both_ends<const N: usize>(bytes: &[u8], out: &mut Vec<u8>) {
@@ -199,6 +205,22 @@ mod tests {
                 let mut out = b"[".to_vec();
                 write_json_string(text.as_bytes(), &mut out);
                 assert_eq!(out, format!("[{text:?}").as_bytes());
+            }
+        }
+    }
+
+    #[test]
+    fn exactly_the_quote_the_backslash_and_control_characters_need_escapes() {
+        for byte in 0..=u8::MAX {
+            let expected = byte < b' ' || byte == b'"' || byte == b'\\';
+            for other in [b' ', b'#', 0x80, 0xff] {
+                for len in 1..26 {
+                    for at in 0..len {
+                        let mut text = vec![other; len];
+                        text[at] = byte;
+                        assert_eq!(needs_escapes(&text), expected, "{text:?}");
+                    }
+                }
             }
         }
     }

@@ -91,14 +91,9 @@ pub(super) fn for_each_row<'a>(
 /// time.
 #[inline]
 pub(super) fn first_special(bytes: &[u8]) -> Option<usize> {
-    let each = |byte: u8| u64::from_le_bytes([byte; 8]);
-    // Sets the high bit of each byte that is less than `limit`. The subtraction's borrow can also
-    // mark later bytes, but the first marked byte is always a true match.
-    let below = |word: u64, limit| word.wrapping_sub(each(limit)) & !word & each(0x80);
     let (words, rest) = bytes.as_chunks();
     for (index, word) in words.iter().enumerate() {
-        let word = u64::from_le_bytes(*word);
-        let marks = below(word, b' ') | below(word ^ each(b'"'), 1) | below(word ^ each(b'\\'), 1);
+        let marks = mz_sink_text::escape_marks(word);
         if marks != 0 {
             return Some(index * 8 + marks.trailing_zeros() as usize / 8);
         }

@@ -198,14 +198,17 @@ impl<H: Postgres + Log> TableSink<H> {
                 if omits_values {
                     json.extend_from_slice(TOO_LARGE);
                 }
-                json.append(&mut annotations);
+                // Even an empty copy would be a call into the host.
+                if !annotations.is_empty() {
+                    json.append(&mut annotations);
+                }
                 for (at, name) in &members {
                     text::append(name.as_bytes(), &mut json);
                     push_value(&table.columns[*at], row[*at], &mut json);
                     json.push(b',');
                 }
                 json.pop_if(|last| *last == b',');
-                json.extend_from_slice(b"},");
+                text::append(b"},", &mut json);
             }
             room -= taken;
             if room == 0 || unread.is_none() {
@@ -332,10 +335,14 @@ fn push_value(column: &Column, field: Field<'_>, json: &mut Vec<u8>) {
         Field::Null => json.extend_from_slice(b"null"),
         Field::Bool(value) => push_bool(value, json),
         Field::Int(number) => {
-            let quote = (number.unsigned_abs() > MAX_EXACT).then_some(b'"');
-            json.extend(quote);
+            let is_quoted = number.unsigned_abs() > MAX_EXACT;
+            if is_quoted {
+                json.push(b'"');
+            }
             PlainText::Integer.push(ValueRef::Int(number), json);
-            json.extend(quote);
+            if is_quoted {
+                json.push(b'"');
+            }
         }
         Field::Timestamp(micros, is_utc) => {
             json.push(b'"');
