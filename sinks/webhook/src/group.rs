@@ -3,7 +3,7 @@
 //! The same changes always make the same groups, wherever a batch begins, so that a repeated request
 //! has the same key.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::rc::Rc;
 use std::{mem, ptr};
 
@@ -22,7 +22,8 @@ pub(crate) const WINDOW_BYTES: u32 = 1 << 20;
 #[derive(Default)]
 pub(crate) struct Grouper<'a> {
     events: Vec<Event<'a>>,
-    keys: HashSet<Rc<str>>,
+    /// The index of each key's last event.
+    keys: HashMap<Rc<str>, usize>,
     bytes: usize,
 }
 
@@ -35,7 +36,7 @@ impl<'a> Grouper<'a> {
         let fits = self.events.first().is_none_or(|first| {
             // If one event of a key may be retried alone, another one must not have overtaken it.
             let may_overtake =
-                config.results.is_some() && self.keys.contains(&event.change.correlation_key);
+                config.results.is_some() && self.keys.contains_key(&event.change.correlation_key);
             first.change.timestamp == event.change.timestamp
                 && ptr::eq(first.change.view, event.change.view)
                 && ptr::eq(first.endpoint, event.endpoint)
@@ -44,15 +45,16 @@ impl<'a> Grouper<'a> {
                 && !may_overtake
         });
         let complete = if fits { Vec::new() } else { self.take() };
-        self.keys.insert(event.change.correlation_key.clone());
+        self.keys
+            .insert(event.change.correlation_key.clone(), self.events.len());
         self.bytes += event.text.len() + 1;
         self.events.push(event);
         complete
     }
 
-    /// Whether the incomplete group has a change of this key.
-    pub fn contains(&self, correlation_key: &str) -> bool {
-        self.keys.contains(correlation_key)
+    /// The last event of this key in the incomplete group.
+    pub fn last_of(&self, correlation_key: &str) -> Option<&Event<'a>> {
+        self.events.get(*self.keys.get(correlation_key)?)
     }
 
     pub fn take(&mut self) -> Vec<Event<'a>> {

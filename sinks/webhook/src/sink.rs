@@ -120,11 +120,8 @@ impl<H: Http + Clock + Log> Sink for Webhook<H> {
             }
             for change in changes {
                 if is_ignored(&change) {
-                    // The host takes an acknowledgement to cover the earlier changes of its key.
                     let key = &change.correlation_key;
-                    if !grouper.contains(key) && !delivery.has_unsettled(key) {
-                        delivery.batch.acknowledge(change.position, 1);
-                    }
+                    delivery.omit(key, change.position, grouper.last_of(key));
                     continue;
                 }
                 let endpoint = match &self.delete_endpoint {

@@ -7,7 +7,7 @@
 //! without pausing other keys. When only waiting requests are left, the write is *deferred*: it
 //! returns to the host, which can add newer changes to the batch before the next attempt.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -56,8 +56,10 @@ pub struct Delivery<'a, H: Http, T: Transport> {
     /// The rows that this attempt and earlier attempts have accepted, rejected or skipped.
     pub progress: &'a mut Progress,
     requests: Requests<'a, H, Job<T::Event>, H::Exchange>,
-    /// The ordering keys of the events in flight.
-    busy: HashSet<Rc<str>>,
+    /// The ordering keys of the events in flight, each with the position of its last event.
+    busy: HashMap<Rc<str>, u64>,
+    /// The positions of omitted changes, by the position of the event whose acknowledgement they await.
+    omitted: HashMap<u64, Vec<u64>>,
     /// The monotonic time at which the last sleep was due to end. The `now_ms` method never returns
     /// an earlier time, even if the host's clock is coarse.
     slept_until_ms: u64,
@@ -80,7 +82,7 @@ impl<'a, H: Http + Clock + Log, T: Transport> RequestLoop<'a, H, u64> for Delive
         let mut blocked = HashSet::new();
         let ready = self.requests.waiting.iter().position(|job| {
             let keys = job.events.iter().map(Deliverable::ordering_key);
-            let is_free = |key| !self.busy.contains(key) && !blocked.contains(key);
+            let is_free = |key| !self.busy.contains_key(key) && !blocked.contains(key);
             let is_due = matches!(job.start, Start::Due(due_ms) if due_ms <= *now_ms);
             let is_ready = is_due && keys.clone().all(is_free);
             blocked.extend(keys);
@@ -96,8 +98,8 @@ impl<'a, H: Http + Clock + Log, T: Transport> RequestLoop<'a, H, u64> for Delive
         let request = self.transport.request(events);
         match request.map(|request| self.host.start(request)) {
             Ok(Ok(exchange)) => {
-                self.busy
-                    .extend(events.iter().map(|event| event.ordering_key().clone()));
+                let entry = |event: &T::Event| (event.ordering_key().clone(), event.position());
+                self.busy.extend(events.iter().map(entry));
                 return Ok(Some((exchange, total_bytes(events))));
             }
             Ok(Err(error)) => self.reject_or_fail(events, error)?,
@@ -158,7 +160,8 @@ impl<'a, H: Http + Clock + Log, T: Transport> Delivery<'a, H, T> {
                     .is_some_and(|committed| committed < info.upper),
             progress,
             requests: Requests::new(host, throttle, usize::MAX),
-            busy: HashSet::new(),
+            busy: HashMap::new(),
+            omitted: HashMap::new(),
             slept_until_ms: 0,
         }
     }
@@ -214,13 +217,21 @@ impl<'a, H: Http + Clock + Log, T: Transport> Delivery<'a, H, T> {
     }
 
     pub(crate) fn is_busy(&self, ordering_key: &str) -> bool {
-        self.busy.contains(ordering_key)
+        self.busy.contains_key(ordering_key)
     }
 
-    /// Returns whether an event with this ordering key is in flight, or waits to be sent.
-    pub fn has_unsettled(&self, ordering_key: &str) -> bool {
-        let mut waiting = self.requests.waiting.iter().flat_map(|job| &job.events);
-        self.is_busy(ordering_key) || waiting.any(|event| **event.ordering_key() == *ordering_key)
+    /// Acknowledges a change that is not sent, once the earlier events of its key are settled, because the host
+    /// takes an acknowledgement to cover them. `held` is the last of them that has not reached [`Self::send`].
+    pub fn omit(&mut self, ordering_key: &str, position: u64, held: Option<&T::Event>) {
+        let waiting = self.requests.waiting.iter().flat_map(|job| &job.events);
+        let unsent = waiting
+            .filter(|event| **event.ordering_key() == *ordering_key)
+            .chain(held.filter(|event| !self.progress.is_settled(event.id())));
+        let in_flight = self.busy.get(ordering_key).copied();
+        match unsent.map(Deliverable::position).chain(in_flight).max() {
+            Some(last) => self.omitted.entry(last).or_default().push(position),
+            None => self.batch.acknowledge(position, 1),
+        }
     }
 
     pub(crate) fn is_idle(&self) -> bool {
@@ -315,6 +326,9 @@ impl<'a, H: Http + Clock + Log, T: Transport> Delivery<'a, H, T> {
     fn acknowledge(&mut self, id: RowId, position: u64) {
         self.batch.acknowledge(position, 1);
         self.progress.skip(id);
+        for omitted in self.omitted.remove(&position).unwrap_or_default() {
+            self.batch.acknowledge(omitted, 1);
+        }
     }
 
     /// Waits for the oldest request in flight, and retries its failed events.

@@ -102,9 +102,10 @@ fn write(host: &Host, mut config: Value) -> Vec<u64> {
     batch.1
 }
 
-/// The host would take the put to be delivered too, and omit it after a restart.
+/// Any sooner, the host would take the put to be delivered too, and omit it after a restart. Without the
+/// acknowledgement, a restart would repeat every later event of the batch.
 #[test]
-fn an_omitted_change_is_not_acknowledged_before_an_earlier_event_of_its_key() {
+fn an_omitted_change_is_acknowledged_right_after_the_earlier_event_of_its_key() {
     for config in [
         json!({ "deletes": "ignore" }),
         json!({ "when": "op == 'put'" }),
@@ -114,6 +115,10 @@ fn an_omitted_change_is_not_acknowledged_before_an_earlier_event_of_its_key() {
         let host = Host::default();
         host.responses.replace([json!(400)].into());
         assert_eq!(write(&host, config.clone()), [2], "{config}");
+        for responses in [vec![json!(204)], vec![json!(503), json!(204)]] {
+            host.responses.replace(responses.into());
+            assert_eq!(write(&host, config.clone()), [2, 0, 1], "{config}");
+        }
     }
 }
 
