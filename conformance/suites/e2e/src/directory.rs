@@ -84,14 +84,18 @@ impl Directory {
         self.kv.world.file("directory").join(name)
     }
 
-    /// Writes a file of the directory.
+    /// Writes a file of the directory atomically. If `serve` reads a tenant's file while it is empty,
+    /// it refuses the tenant's tokens until its next read.
     ///
     /// # Errors
     /// When it cannot be written.
     pub fn write(&self, name: &str, text: &str) -> anyhow::Result<()> {
         let path = self.path(name);
         fs::create_dir_all(path.parent().context("no folder")?)?;
-        Ok(fs::write(path, text)?)
+        let staging = tempfile::tempdir_in(self.kv.world.file(""))?;
+        let staged = staging.path().join("file");
+        fs::write(&staged, text)?;
+        Ok(fs::rename(staged, path.canonicalize().unwrap_or(path))?)
     }
 
     /// Writes the file of a sink, with more settings.
