@@ -62,11 +62,14 @@ async fn its_requests_are_all_in_the_metrics_and_its_warnings_appear_once() {
             .filter(|line| line.contains("_http_requests_total{"));
         let counts = samples.map(|line| line.rsplit(' ').next().unwrap().parse::<f64>().unwrap());
         let counted = counts.sum::<f64>() as usize;
-        let received = site.world.turbopuffer.requests().len() + texts.load(Relaxed);
+        let mut requests = site.world.turbopuffer.requests();
+        // Another test's sink may still be calling this port, if its server had it before.
+        requests.retain(|it| it.path == "/v1/namespaces" || it.path.contains("/namespaces/s"));
+        let received = requests.len() + texts.load(Relaxed);
         if counted == received {
             break;
         }
-        wait.pending((counted, received)).await.unwrap();
+        wait.pending((counted, received, requests)).await.unwrap();
     }
     let output = host.output();
     assert_eq!(output.matches("100 sorts before 25").count(), 1, "{output}");
