@@ -155,10 +155,8 @@ impl Session {
         let admission = admit(stored, lookup, &self.spec.settings.schema, &self.config)?;
         let mut current = admission.views;
         let is_superseded = self.writer.claim.is_some_and(|claim| claim.needs_snapshot);
-        let recorded = stored
-            .annotations()
-            .binding
-            .and_then(|binding| binding.release);
+        let annotations = stored.annotations();
+        let recorded = annotations.binding.and_then(|binding| binding.release);
         // If the checkpoint records no Materialize release, the server may or may not format keys
         // differently now, which normally forces a snapshot. Exempt a leased sink from this
         // precaution: it may be unable to clear its target, and would then stop.
@@ -182,13 +180,18 @@ impl Session {
                 });
             }
         }
+        let mut previous = stored.views.clone();
         for view in &admission.removed {
             self.report(view, Change::Removed);
+            // An event sink may omit the snapshot of a view that the checkpoint lacks. That of a
+            // renamed view replaces pending changes, so the claim already lists the new name.
+            let is_renamed = |new: &&ViewIdentity| new.id == view.id && self.spec.sends_events();
+            let identities = current.iter().map(|new| &new.identity);
+            previous.extend(identities.filter(is_renamed).cloned());
         }
-        self.apply(&stored.views, &current);
-        let pending = stored.annotations().resync;
+        self.apply(&previous, &current);
         for (index, current) in current.iter().enumerate() {
-            if pending.contains(&current.view.name) {
+            if annotations.resync.contains(&current.view.name) {
                 self.reader.expired.add_gap(index, GapCause::Interrupted);
             }
         }
@@ -229,12 +232,8 @@ impl Session {
     /// lookup, a standby would undo a schema change that the active worker has already followed.
     fn is_lookup_stale(&mut self, stored: &Checkpoint) -> bool {
         let ids: Vec<_> = stored.views.iter().map(|view| view.id.clone()).collect();
-        let is_known = |id: &String| {
-            self.reader
-                .objects()
-                .iter()
-                .any(|found| found.object.short_id() == id)
-        };
+        let objects = self.reader.objects();
+        let is_known = |id: &String| objects.iter().any(|found| found.object.short_id() == id);
         if !self.spec.settings.schema.follows() || ids.iter().all(is_known) {
             return false;
         }

@@ -137,6 +137,38 @@ async fn an_added_views_first_snapshot_is_ignored_and_a_requested_one_is_not() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long-running"]
+async fn a_renamed_views_snapshot_is_sent_because_it_replaces_pending_changes() {
+    for is_killed in [false, true] {
+        let mut site = Site::new().await;
+        let configure = |site: &Site, name: &str| {
+            let views = format!(
+                "views = [{{ object = 'data.blue', key = 'k' }}, \
+                 {{ object = 'data.green', key = 'k', name = '{name}' }}]"
+            );
+            site.configure_notifier(&views, "snapshot = 'ignore'");
+        };
+        configure(&site, "old");
+        assert_eq!(site.keys_of_run().await, [0; 0]);
+        site.sql(&["INSERT INTO data.green VALUES (7, 'bad')"])
+            .await;
+        configure(&site, "new");
+        if is_killed {
+            let refused = site.refuse_bad(503);
+            let mut host = site.start("run");
+            host.until("a refusal", async |_| !refused.lock().unwrap().is_empty())
+                .await;
+            host.kill_9().unwrap();
+            site.receiver.refuse(|_| None);
+        }
+        let mut keys = site.keys_of_run().await;
+        keys.dedup();
+        assert_eq!(keys, [1, 2, 4, 5, 6, 7], "killed: {is_killed}");
+        assert_eq!(site.keys_of_run().await, [0; 0]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
 async fn check_and_the_log_say_when_a_new_query_sends_every_row_again() {
     for (columns, sink, sends_all) in [
         ("k", "", true),
