@@ -126,10 +126,8 @@ fn with_added_views(next: &str, expected: &str) -> Option<String> {
     let (mut added, known) = (names(next)?, names(expected)?);
     added.retain(|name| !known.contains(name));
     let members = next.strip_prefix('{').filter(|_| !added.is_empty())?;
-    Some(format!(
-        "{{\"added_views\":{},{members}",
-        serde_json::json!(added)
-    ))
+    let added = serde_json::json!(added);
+    Some(format!("{{\"added_views\":{added},{members}"))
 }
 
 impl<S: Sink, C: CheckpointStore> Sink for Checkpointed<S, C> {

@@ -72,6 +72,9 @@ pub struct Annotations {
     /// The views whose resync may have begun but has not been committed.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) resync: BTreeSet<String>,
+    /// The names of up to 100 views that an event sink has had and no longer has.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) removed: BTreeSet<String>,
     /// The timestamp of each view's last snapshot, recorded under the diff envelope. A snapshot
     /// supersedes the view's earlier dead letters.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]

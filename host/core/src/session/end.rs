@@ -46,10 +46,7 @@ impl Session {
     /// frontier would repeat changes. Call this before claiming `found`: the claim stores the new
     /// frontier and the pending reloads atomically.
     pub(super) fn rewind_if_ahead(&mut self, found: &mut Checkpoint) {
-        let Some(frontier) = found
-            .frontier
-            .filter(|frontier| self.reader.must_rewind(*frontier))
-        else {
+        let Some(frontier) = found.frontier.filter(|at| self.reader.must_rewind(*at)) else {
             return;
         };
         let sends_events = self.spec.sends_events();

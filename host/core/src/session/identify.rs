@@ -180,15 +180,18 @@ impl Session {
                 });
             }
         }
-        let mut previous = stored.views.clone();
         for view in &admission.removed {
             self.report(view, Change::Removed);
-            // An event sink may omit the snapshot of a view that the checkpoint lacks. That of a
-            // renamed view replaces pending changes, so the claim already lists the new name.
-            let is_renamed = |new: &&ViewIdentity| new.id == view.id && self.spec.sends_events();
-            let identities = current.iter().map(|new| &new.identity);
-            previous.extend(identities.filter(is_renamed).cloned());
         }
+        // An event sink may omit the snapshot of a view that the checkpoint lacks. That of a view
+        // that is renamed or comes back replaces pending changes, so the claim already lists it.
+        let is_known = |new: &&ViewIdentity| {
+            let is_same = |old: &ViewIdentity| old.id == new.id || old.object == new.object;
+            annotations.removed.contains(&new.name) || admission.removed.iter().any(is_same)
+        };
+        let known = current.iter().map(|view| &view.identity).filter(is_known);
+        let known = known.filter(|_| self.spec.sends_events());
+        let previous = Vec::from_iter(stored.views.iter().chain(known).cloned());
         self.apply(&previous, &current);
         for (index, current) in current.iter().enumerate() {
             if annotations.resync.contains(&current.view.name) {

@@ -66,10 +66,13 @@ impl Writer {
         // first snapshot replaces them.
         let inherited = u64::from(self.claim.is_some_and(|claim| claim.needs_snapshot));
         self.generation = found.as_ref().map_or(inherited, |found| found.generation);
-        self.annotations = found
-            .as_ref()
-            .map(Checkpoint::annotations)
-            .unwrap_or_default();
+        let annotations = found.as_ref().map(Checkpoint::annotations);
+        self.annotations = annotations.unwrap_or_default();
+        let had = found.iter().flat_map(|found| &found.views);
+        let had = had.map(|view| &view.name).chain(&self.annotations.removed);
+        let is_gone = |name: &&String| self.identities.iter().all(|view| view.name != **name);
+        let removed = had.filter(|name| self.spec.sends_events() && is_gone(name));
+        self.annotations.removed = removed.take(100).cloned().collect();
         let recorded = self.annotations.binding.and_then(|binding| binding.release);
         let release = self.origin.release.or(recorded);
         let continues = found.as_ref().is_some_and(|found| found.frontier.is_some())
@@ -167,21 +170,18 @@ impl Writer {
 
     /// Returns the view identities to store in the checkpoint of the write that `info` describes.
     pub(super) fn next_views(&self, info: &BatchInfo) -> Vec<ViewIdentity> {
-        let views = self
-            .identities
-            .iter()
-            .zip(0..)
-            .filter_map(|(current, view)| {
-                if info.snapshot_of.contains(&view) {
-                    return Some(current.clone());
-                }
-                let mut identity = match self.former.get(&view) {
-                    Some(former) if !planted::is(Planted::FormerForgotten) => former.clone()?,
-                    _ => current.clone(),
-                };
-                identity.needs_snapshot |= self.announced.contains(&(view as usize));
-                Some(identity)
-            });
+        let views = self.identities.iter().zip(0..);
+        let views = views.filter_map(|(current, view)| {
+            if info.snapshot_of.contains(&view) {
+                return Some(current.clone());
+            }
+            let mut identity = match self.former.get(&view) {
+                Some(former) if !planted::is(Planted::FormerForgotten) => former.clone()?,
+                _ => current.clone(),
+            };
+            identity.needs_snapshot |= self.announced.contains(&(view as usize));
+            Some(identity)
+        });
         views.collect()
     }
 

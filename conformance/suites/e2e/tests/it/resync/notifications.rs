@@ -167,6 +167,29 @@ async fn a_renamed_views_snapshot_is_sent_because_it_replaces_pending_changes() 
     }
 }
 
+/// `serve` also brings a view back, if it undoes an edit that has claimed the sink and then failed.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
+async fn a_view_that_comes_back_sends_its_snapshot_and_its_deletes() {
+    const BLUE: &str = "{ object = 'data.blue', key = 'k' }";
+    const IGNORE: &str = "snapshot = 'ignore'";
+    let both = format!("views = [{BLUE}, {{ object = 'data.green', key = 'k' }}]");
+    let mut site = Site::new().await;
+    site.configure_notifier(&both, IGNORE);
+    assert_eq!(site.keys_of_run().await, [0; 0]);
+    site.configure_notifier(&format!("views = [{BLUE}]"), IGNORE);
+    for change in [
+        "INSERT INTO data.green VALUES (7, 'g')",
+        "DELETE FROM data.green WHERE k = 6",
+    ] {
+        site.sql(&[change]).await;
+        assert_eq!(site.keys_of_run().await, [0; 0]);
+    }
+    site.configure_notifier(&both, IGNORE);
+    assert_eq!(site.keys_of_run().await, [1, 2, 4, 5, 6, 7]);
+    assert_eq!(site.keys_of_run().await, [0; 0]);
+}
+
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long-running"]
 async fn check_and_the_log_say_when_a_new_query_sends_every_row_again() {
