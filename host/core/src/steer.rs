@@ -97,11 +97,10 @@ impl Operator {
     /// running worker continues from a released checkpoint. Internal.
     #[doc(hidden)]
     pub fn reclaim(self, checkpoint: Checkpoint) -> Checkpoint {
+        let nonce = Checkpoint::nonce_of_command(false, self.command, 1);
         Checkpoint {
             epoch: checkpoint.epoch + 1,
-            nonce: checkpoint
-                .annotations()
-                .append_to(Checkpoint::nonce_of_command(false, self.command, 1)),
+            nonce: checkpoint.annotations().append_to(nonce),
             ..checkpoint
         }
     }
@@ -129,10 +128,8 @@ pub fn ask_for_snapshot(
     }
     let is_unknown = |name: &&String| found.views.iter().all(|view| view.name != **name);
     if let Some(name) = views.iter().find(is_unknown) {
-        return Err(SteerError::NoView {
-            name: name.clone(),
-            views: names(&found.views),
-        });
+        let (name, views) = (name.clone(), names(&found.views));
+        return Err(SteerError::NoView { name, views });
     }
     Ok(operator.reclaim(next))
 }
@@ -151,10 +148,8 @@ pub fn accept_changes(
     operator: Operator,
 ) -> Result<Checkpoint, SteerError> {
     let mut annotations = found.annotations();
-    let mut next = Checkpoint {
-        views: Vec::new(),
-        ..found.clone()
-    };
+    let mut next = found.clone();
+    next.views.clear();
     let mut differs = found.views.len() != configured.len();
     for now in configured {
         let then = found.views.iter().find(|then| then.name == now.name);
@@ -167,6 +162,7 @@ pub fn accept_changes(
         }
         next.views.push(view);
     }
+    annotations.record_removed(Some(found), configured);
     next.nonce = annotations.append_to(String::new());
     if differs && found.frontier.is_none() {
         return Ok(operator.reclaim(next));
@@ -246,9 +242,8 @@ pub fn import_into(
         CheckpointError::Unreadable(_) | CheckpointError::TooLong(_) => SteerError::NotExported,
         error => error.into(),
     })?;
-    let mut has = (names(&given.views), names(views));
-    if given.views.len() != views.len() || has.0 != has.1 {
-        let (given, configured) = (std::mem::take(&mut has.0), has.1);
+    if given.views.len() != views.len() || names(&given.views) != names(views) {
+        let (given, configured) = (names(&given.views), names(views));
         return Err(SteerError::OtherViews { given, configured });
     }
     let (epoch, generation, committed) = stored_counters(stored, sink_id, operator);
@@ -285,6 +280,7 @@ pub fn import_into(
     // a resync that has begun must be completed.
     let mut annotations = given.annotations();
     annotations.ledger = None;
+    annotations.record_removed(found.as_ref(), views);
     let of_target = stored.map(Checkpoint::annotations_in).unwrap_or_default();
     // The stored checkpoint records which component and settings wrote the target's rows, so copy
     // that information. Skip this while a snapshot is pending, because the information does not
@@ -332,6 +328,8 @@ pub fn reset(
     annotations.ledger =
         (earlier.ledger).filter(|_| earlier.target.as_ref().is_some_and(is_shared));
     (annotations.target, annotations.endpoints) = (earlier.target, earlier.endpoints);
+    let found = stored.and_then(|text| Checkpoint::parse(text, sink_id).ok());
+    annotations.record_removed(found.as_ref(), &views);
     operator.reclaim(Checkpoint {
         format: 1,
         sink_id: sink_id.into(),
@@ -398,6 +396,23 @@ mod tests {
             frontier,
             component: "sha256:0".into(),
             views: vec![view("a"), view("b")],
+        }
+    }
+
+    #[test]
+    fn every_command_records_the_views_that_it_removes_and_keeps_earlier_ones() {
+        let mut found = checkpoint(3, Some(100));
+        found.annotate(|it| it.removed = ["a".into(), "earlier".into()].into());
+        let (stored, views) = (found.encode().unwrap(), vec![view("a")]);
+        let mut given = checkpoint(1, Some(50));
+        given.views.clone_from(&views);
+        let given = given.encode().unwrap();
+        for next in [
+            accept_changes(&found, &views, &[], OPERATOR).unwrap(),
+            import(Some(&stored), &given, "s", &views, false, OPERATOR).unwrap(),
+            reset(Some(&stored), "s", "sha256:0", views.clone(), OPERATOR),
+        ] {
+            assert_eq!(Vec::from_iter(next.annotations().removed), ["b", "earlier"]);
         }
     }
 

@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
+use super::Checkpoint;
 use super::binding::Binding;
 use super::component::Component;
 use super::digest::{Digests, digest};
@@ -72,7 +73,7 @@ pub struct Annotations {
     /// The views whose resync may have begun but has not been committed.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) resync: BTreeSet<String>,
-    /// The names of up to 100 views that an event sink has had and no longer has.
+    /// The names of up to 100 removed views. An event sink may not omit their snapshots.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) removed: BTreeSet<String>,
     /// The timestamp of each view's last snapshot, recorded under the diff envelope. A snapshot
@@ -122,9 +123,8 @@ fn fingerprint(view: &ViewIdentity) -> String {
 
 impl Annotations {
     pub(crate) fn parse(nonce: &str) -> serde_json::Result<Self> {
-        nonce
-            .split_once(' ')
-            .map_or(Ok(Self::default()), |(_, json)| serde_json::from_str(json))
+        let parts = nonce.split_once(' ');
+        parts.map_or(Ok(Self::default()), |(_, json)| serde_json::from_str(json))
     }
 
     pub fn append_to(&self, nonce: String) -> String {
@@ -139,11 +139,8 @@ impl Annotations {
     pub(crate) fn next(&self, settings: &StoredSettings, views: &[ViewIdentity]) -> Self {
         let mut next = self.clone();
         let is_listed = |name: &String| views.iter().any(|view| view.name == *name);
-        let awaits_snapshot = |name: &String| {
-            views
-                .iter()
-                .any(|view| view.name == *name && view.needs_snapshot)
-        };
+        let awaiting = views.iter().filter(|view| view.needs_snapshot);
+        let awaits_snapshot = |name: &String| awaiting.clone().any(|view| view.name == *name);
         next.accepted.retain(|name, _| awaits_snapshot(name));
         next.snapshots.retain(|name, _| is_listed(name));
         next.replayed.retain(|name, _| is_listed(name));
@@ -180,6 +177,16 @@ impl Annotations {
             next.numbers,
             next.target
         ]))
+    }
+
+    /// Adds the views that `earlier` lists or has removed, and keeps those that `views` lacks.
+    pub(crate) fn record_removed(&mut self, earlier: Option<&Checkpoint>, views: &[ViewIdentity]) {
+        let Some(earlier) = earlier else { return };
+        let listed = earlier.views.iter().map(|view| view.name.clone());
+        let names = listed.chain(earlier.annotations().removed);
+        let names = names.chain(std::mem::take(&mut self.removed));
+        let is_gone = |name: &String| views.iter().all(|view| view.name != *name);
+        self.removed = names.filter(is_gone).take(100).collect();
     }
 
     pub(crate) fn accept(&mut self, view: &ViewIdentity) {

@@ -68,11 +68,8 @@ impl Writer {
         self.generation = found.as_ref().map_or(inherited, |found| found.generation);
         let annotations = found.as_ref().map(Checkpoint::annotations);
         self.annotations = annotations.unwrap_or_default();
-        let had = found.iter().flat_map(|found| &found.views);
-        let had = had.map(|view| &view.name).chain(&self.annotations.removed);
-        let is_gone = |name: &&String| self.identities.iter().all(|view| view.name != **name);
-        let removed = had.filter(|name| self.spec.sends_events() && is_gone(name));
-        self.annotations.removed = removed.take(100).cloned().collect();
+        let earlier = found.as_ref().filter(|_| self.spec.sends_events());
+        self.annotations.record_removed(earlier, &self.identities);
         let recorded = self.annotations.binding.and_then(|binding| binding.release);
         let release = self.origin.release.or(recorded);
         let continues = found.as_ref().is_some_and(|found| found.frontier.is_some())
