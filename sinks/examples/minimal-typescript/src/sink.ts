@@ -7,6 +7,7 @@ export default defineSink({
   name: 'my-sink',
   settings: { url: 'string' },
   typedValues: true,
+  singletonKey: true,
   put: (rows, { settings, view }) => set(settings.url, rows.map((row) => [`${view.name}/${row.id}`, row])),
   delete: (keys, { settings, view }) => set(settings.url, keys.map(({ id }) => [`${view.name}/${id}`, null])),
   clear: (view, { settings }) => post(settings.url, { delete_prefix: [`${view.name}/`] }),
