@@ -77,10 +77,11 @@ groups:
           summary: "{{ $labels.tenant }}/{{ $labels.sink }} has used {{ $value | humanizePercentage }} of its memory"
           runbook: host/docs/operations.md#mzsinknearmemorylimit
       # The other alerts need a running process. A deleted pod leaves no `up` series behind, so the
-      # first part finds deployments that had sinks in the last day. The second part finds single
-      # processes whose sinks no other process reports.
+      # first part finds deployments that had sinks in the last day. It keeps the labels that name a
+      # pod of a StatefulSet, because that pod may be a shard. The second part finds single processes
+      # whose sinks no other process reports.
       - alert: MzSinkDown
-        expr: (group without (instance, pod, node, pod_template_hash, controller_revision_hash, statefulset_kubernetes_io_pod_name, apps_kubernetes_io_pod_index, app_kubernetes_io_version, helm_sh_chart, tenant, sink) (last_over_time(mz_sink_commits_total[1d])) unless ignoring (instance, pod, node, pod_template_hash, controller_revision_hash, statefulset_kubernetes_io_pod_name, apps_kubernetes_io_pod_index, app_kubernetes_io_version, helm_sh_chart) up == 1 unless ignoring (instance, pod, node, pod_template_hash, controller_revision_hash, statefulset_kubernetes_io_pod_name, apps_kubernetes_io_pod_index, app_kubernetes_io_version, helm_sh_chart, tenant, sink) mz_sink_commits_total) or (up == 0 and on (job, instance) (last_over_time(mz_sink_commits_total[1d]) unless ignoring (instance, pod, node, pod_template_hash, controller_revision_hash, statefulset_kubernetes_io_pod_name, apps_kubernetes_io_pod_index, app_kubernetes_io_version, helm_sh_chart) mz_sink_commits_total))
+        expr: (group without (instance, pod, node, pod_template_hash, controller_revision_hash, app_kubernetes_io_version, helm_sh_chart, tenant, sink) (last_over_time(mz_sink_commits_total[1d]) unless ignoring (instance, pod, node, pod_template_hash, controller_revision_hash, statefulset_kubernetes_io_pod_name, apps_kubernetes_io_pod_index, app_kubernetes_io_version, helm_sh_chart) mz_sink_commits_total) unless ignoring (instance, pod, node, pod_template_hash, controller_revision_hash, app_kubernetes_io_version, helm_sh_chart) up == 1 unless ignoring (instance, pod, node, pod_template_hash, controller_revision_hash, app_kubernetes_io_version, helm_sh_chart, tenant, sink) mz_sink_commits_total) or (up == 0 and on (job, instance) (last_over_time(mz_sink_commits_total[1d]) unless ignoring (instance, pod, node, pod_template_hash, controller_revision_hash, statefulset_kubernetes_io_pod_name, apps_kubernetes_io_pod_index, app_kubernetes_io_version, helm_sh_chart) mz_sink_commits_total))
         for: 1m
         labels: { severity: page }
         annotations:

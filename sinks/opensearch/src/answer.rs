@@ -71,8 +71,7 @@ pub(crate) fn outcomes(
     let items = Vec::from_iter(answer.items.into_iter().zip(tombstones));
     let any_stored =
         (items.iter()).any(|(item, hides)| item.index.is_stored() && !(*hides && skips_pipeline));
-    let outcome =
-        |(item, hides): (Item, bool)| outcome(item.index, table, any_stored && !hides, host);
+    let outcome = |(item, hides): (Item, bool)| outcome(item.index, table, hides, any_stored, host);
     Result::from_iter(items.into_iter().map(outcome)).map(Some)
 }
 
@@ -89,10 +88,11 @@ pub(crate) fn keep_for_failure(host: &impl Log, server_message: &str) {
     host.log(Level::Trace, &text, &[("mz:traceback", "")]);
 }
 
-/// `any_stored` tells whether the item is a row, and the server has accepted another of its request.
+/// `any_stored` tells whether the server has accepted another item of the same request.
 fn outcome(
     written: Written,
     table: &Table,
+    is_tombstone: bool,
     any_stored: bool,
     host: &impl Log,
 ) -> Result<Outcome, Stop> {
@@ -108,7 +108,7 @@ fn outcome(
     if error.kind == "index_not_found_exception" {
         return Err(Stop::Missing);
     }
-    if status == 400 && (is_about_values(&error) || (any_stored && is_unknown)) {
+    if status == 400 && (is_about_values(&error) || (any_stored && !is_tombstone && is_unknown)) {
         return Ok(Outcome::Refused {
             message: refusal(&error, table),
             server_message: error.message(),
@@ -128,7 +128,7 @@ fn outcome(
         Trouble::Refused(mut refusal) => {
             if error.kind == NOT_MAPPED {
                 refusal.failure = not_mapped(table);
-            } else if is_unknown {
+            } else if is_unknown && is_tombstone {
                 let hint = ". If the index has an ingest pipeline, that must accept the tombstones of \
                             deleted rows, which have no columns; `check` says if it gets them";
                 refusal.failure.message.push_str(hint);

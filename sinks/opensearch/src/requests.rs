@@ -221,10 +221,13 @@ impl<H: Http> Client<H> {
     }
 
     /// Whether tombstones can skip the default pipeline of `index`, which may refuse or drop them for their
-    /// lack of columns. They cannot if it may change ids or routing, even through other code.
+    /// lack of columns. They cannot if it may change ids or routing, even through other code, or if a final
+    /// pipeline may rely on it.
     pub(crate) fn can_skip_pipeline(&self, index: &str, given: &Settings) -> Result<bool, Error> {
         const INDIRECT: [&str; 3] = [r#""id":"#, r#""pipeline":"#, "metadata("];
-        if !settings::has_pipeline(&settings::configured(given), "default_pipeline") {
+        let given = settings::configured(given);
+        let has = |name| settings::has_pipeline(&given, name);
+        if !has("default_pipeline") || has("final_pipeline") {
             return Ok(false);
         }
         let found = self.of_each(index, "?filter_path=*.settings.index.default_pipeline")?;

@@ -161,11 +161,12 @@ impl Checkpoint {
     }
 
     /// The SQL with which an operator accepts a table as it is. It also takes the table out of
-    /// [the record](occupancy), because an empty one would get the marker again.
+    /// [the record](occupancy), because an empty one would get the marker again. It is one statement,
+    /// because `check` takes the text after a semicolon for the remedy.
     pub fn accept(&self, table: &str) -> String {
         let (checkpoints, name, id) = (&self.table, literal(table), literal(&self.sink_id));
         let forget = self.has_occupancy.then(|| {
-            format!("UPDATE {checkpoints} SET tables_with_rows = tables_with_rows - {name} WHERE sink_id = {id}; ")
+            format!("WITH forgotten AS (UPDATE {checkpoints} SET tables_with_rows = tables_with_rows - {name} WHERE sink_id = {id}) ")
         });
         let marker = literal(&self.marker(table));
         forget.unwrap_or_default() + &format!("DELETE FROM {checkpoints} WHERE sink_id = {marker}")

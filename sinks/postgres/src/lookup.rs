@@ -8,7 +8,8 @@
 //! | the rows of a batch | [`by_key`] or [`Table::before_change`] | [`Table::matches`], or `= ANY` for a plain key |
 //! | the whole table | [`by_hash`] | [`Table::joins`] |
 //!
-//! Each such statement evaluates [`RESTORE`] first, so that triggers run with the usual settings.
+//! Each such statement evaluates [`RESTORE`] first, so that triggers run with the usual settings. Only a
+//! `BEFORE` statement trigger runs earlier.
 
 use std::collections::BTreeMap;
 

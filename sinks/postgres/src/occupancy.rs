@@ -45,11 +45,21 @@ impl<H: Postgres + Log> TableSink<H> {
     }
 
     /// Adds the columns to the checkpoint table of an earlier release. Other sinks queue behind the lock, so
-    /// a busy table is left to the next start.
+    /// a busy table is left to later writes, with exponential backoff.
     pub(crate) fn migrate_occupancy(&mut self) -> Result {
-        if !self.checkpoint.has_occupancy && self.occupancy.is_none() && self.may_add_columns()? {
-            let statements = ["SET LOCAL lock_timeout = 200".into(), self.add_columns()];
-            self.checkpoint.has_occupancy = self.create(&statements).is_ok();
+        if self.checkpoint.has_occupancy {
+            return Ok(());
+        }
+        self.unrecorded_writes += 1;
+        if self.unrecorded_writes.is_power_of_two() && self.may_add_columns()? {
+            match self.create(&["SET LOCAL lock_timeout = 200".into(), self.add_columns()]) {
+                Ok(()) => self.checkpoint.has_occupancy = true,
+                Err(error) => self.warn(
+                    "the checkpoint table did not get its new columns, so the sink may not stop for an \
+                     emptied table; a later commit tries again",
+                    &[("error", &error.to_string())],
+                ),
+            }
         }
         Ok(())
     }
@@ -59,8 +69,8 @@ impl<H: Postgres + Log> TableSink<H> {
         let is_missing = !self.checkpoint.has_occupancy && !self.may_add_columns()?;
         Ok(is_missing.then(|| {
             Finding::warning(format!(
-                "the sink does not stop for a table that is emptied between two runs, because its checkpoint \
-                 table lacks columns; on any subscribers first, and as the table's owner, run {}",
+                "the sink may not stop for an emptied table, because its checkpoint table lacks columns; \
+                 on any subscribers first, and as the table's owner, run {}",
                 self.add_columns()
             ))
         }))
@@ -146,7 +156,7 @@ impl<H: Postgres + Log> TableSink<H> {
             }
             record.insert(table.name.clone(), files);
         }
-        if self.checkpoint.has_occupancy && last != Some(&record) {
+        if self.checkpoint.has_occupancy && (self.unrecorded_writes > 0 || last != Some(&record)) {
             let update = self.checkpoint.statement(format!(
                 "UPDATE {} SET tables_with_rows = $2::text::jsonb, recorded_at = committed_at WHERE sink_id = $1",
                 self.checkpoint.table

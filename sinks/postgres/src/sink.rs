@@ -51,6 +51,8 @@ pub struct TableSink<H> {
     pub(crate) null_keys: BTreeMap<usize, NullKey>,
     /// The checkpoint that this instance has last written, and the tables that had rows then.
     pub(crate) occupancy: Option<(String, Occupancy)>,
+    /// How many writes have found the checkpoint table without the columns of that record, until one stores it.
+    pub(crate) unrecorded_writes: u64,
     /// Whether the server has refused a [bulk] write, so that this instance attempts no more.
     avoids_bulk: bool,
     /// The [warnings](Work::warnings) that this instance has logged.
@@ -95,6 +97,7 @@ impl<H: Postgres + Log> Sink for TableSink<H> {
             has_altered: false,
             null_keys: BTreeMap::new(),
             occupancy: None,
+            unrecorded_writes: 0,
             avoids_bulk: false,
             warned: BTreeSet::new(),
         };
@@ -307,6 +310,9 @@ impl<H: Postgres + Log> TableSink<H> {
         let warnings = std::mem::take(&mut work.warnings);
         work.commit()?;
         self.occupancy = record.map(|tables| (next.to_owned(), tables));
+        if self.checkpoint.has_occupancy && ownership::has_data(info) {
+            self.unrecorded_writes = 0;
+        }
         for warning in warnings.difference(&self.warned) {
             self.warn(warning, &[]);
         }

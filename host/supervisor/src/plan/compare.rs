@@ -9,7 +9,7 @@ use mz_sink_runtime::{Builtin, Failure};
 
 use super::diff::{self, Change};
 use super::dry_run::DryRun;
-use super::effects::effects;
+use super::effects::{Silent, effects};
 use super::file::{Files, Plan, files};
 use crate::admin::shared_tokens;
 use crate::directory::read_directory;
@@ -71,7 +71,7 @@ pub async fn compare_with_warnings(
         applied.read(&env).or_else(|_| source.read(&env)).ok()
     }));
     let mut dry_run = DryRun::new(now, &new, errors)?;
-    let mut found = BTreeMap::new();
+    let (mut found, mut silent) = (BTreeMap::new(), Silent::new());
     for (name, sink) in &new.sinks {
         let Ok(sink) = sink else { continue };
         let former = now.sinks.get(name).and_then(|sink| sink.as_ref().ok());
@@ -83,7 +83,7 @@ pub async fn compare_with_warnings(
             // A component that no longer loads must not prevent its replacement.
             let current = dry_run.load(name, former).await;
             let current = (&former.config, current.as_ref().unwrap_or(&proposed));
-            let lines = effects(current, (&sink.config, &proposed)).await;
+            let lines = effects(current, (&sink.config, &proposed), &mut silent).await;
             found.insert(name.clone(), lines);
         }
     }

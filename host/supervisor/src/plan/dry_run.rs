@@ -7,7 +7,7 @@ use mz_sink_config::tenants::{Listing, SinkName, TenantSink};
 use mz_sink_runtime::deployment::{self, LoadedComponent};
 use mz_sink_runtime::preparation::{self, Level};
 use mz_sink_runtime::{Config, Deployment, Failure, fetch, load};
-use mz_sink_sandbox::Engine;
+use mz_sink_sandbox::{Engine, EngineOptions};
 
 use crate::{resources, sessions};
 
@@ -42,9 +42,14 @@ impl<'a> DryRun<'a> {
     pub fn new(now: &'a Listing, new: &Listing, errors: Vec<String>) -> Result<Self, Failure> {
         let open = |_| resources::new_engine(&now.serve, None).ok();
         let shared = (tempfile::tempfile_in(&now.serve.cache_dir).ok()).and_then(open);
+        // The user's cache says nothing about the directory, so a refused one must not fail the plan.
+        let uncached = |failure| {
+            tracing::warn!("compiling without a cache: {failure}");
+            load::new_engine(EngineOptions::default()).map_err(|_| failure)
+        };
         Ok(Self {
             live: shared.is_some().then_some(now),
-            engine: shared.map_or_else(|| load::engine(None, None), Ok)?,
+            engine: shared.map_or_else(|| load::engine(None, None).or_else(uncached), Ok)?,
             errors,
             warnings: sessions::warnings(new, |_| true),
         })

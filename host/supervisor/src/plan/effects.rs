@@ -1,7 +1,7 @@
 //! The effects of a changed configuration on the rows in a target, as far as the files and the
 //! columns of their queries tell.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
 use std::time::Duration;
 
@@ -11,14 +11,22 @@ use mz_sink_protocol::typed;
 use mz_sink_runtime::check;
 use mz_sink_runtime::deployment::{Deployment, LoadedComponent, schema_policy};
 
-/// How long a plan waits for Materialize to describe a changed query.
-const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a plan waits for Materialize to describe a changed query. It ends before the default
+/// `connect_timeout`, so that a silent server shows as a timeout.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(9);
 
 /// A sink's configuration, with its component.
 type Version<'a> = (&'a Config, &'a LoadedComponent);
 
+/// The URLs at which a lookup has timed out. A plan waits only once for each.
+pub(super) type Silent = BTreeSet<String>;
+
 /// One line for each affected view, or one for all of them.
-pub(super) async fn effects(old: Version<'_>, edited: Version<'_>) -> Vec<String> {
+pub(super) async fn effects(
+    old: Version<'_>,
+    edited: Version<'_>,
+    silent: &mut Silent,
+) -> Vec<String> {
     let ((now, (_, current)), (new, (_, proposed))) = (old, edited);
     let (before, after) = (schema_policy(now, current), schema_policy(new, proposed));
     let mut lines = Vec::new();
@@ -65,7 +73,7 @@ pub(super) async fn effects(old: Version<'_>, edited: Version<'_>) -> Vec<String
         changed.retain(|setting| is_comparable && setting != typed::SETTING);
         changed.extend((former.key != view.key).then(|| "source.key".into()));
         if former.object != view.object && is_edited && after.follows() {
-            let effect = effect_of_query(old, edited).await;
+            let effect = effect_of_query(old, edited, silent).await;
             lines.push(format!(
                 "view {name:?}: its query changes, so the sink {effect}"
             ));
@@ -82,7 +90,11 @@ pub(super) async fn effects(old: Version<'_>, edited: Version<'_>) -> Vec<String
 }
 
 /// Asks Materialize for the columns of both queries, which decide whether every row is sent again.
-async fn effect_of_query((now, current): Version<'_>, (new, proposed): Version<'_>) -> String {
+async fn effect_of_query(
+    (now, current): Version<'_>,
+    (new, proposed): Version<'_>,
+    silent: &mut Silent,
+) -> String {
     let predict = async {
         // A proposal is not approved yet, so it must not choose a server or a password.
         let mut new = new.clone();
@@ -92,8 +104,14 @@ async fn effect_of_query((now, current): Version<'_>, (new, proposed): Version<'
         let effect = check::effect_of_new_query(&current, &proposed).await?;
         Ok::<_, Box<dyn Error + Send + Sync>>(effect)
     };
-    let predicted = tokio::time::timeout(LOOKUP_TIMEOUT, predict).await;
-    let predicted = predicted.unwrap_or_else(|_| Err("Materialize does not respond".into()));
+    let (url, mut predicted) = (&now.materialize.url, None);
+    if !silent.contains(url) {
+        predicted = tokio::time::timeout(LOOKUP_TIMEOUT, predict).await.ok();
+    }
+    let predicted = predicted.unwrap_or_else(|| {
+        silent.insert(url.clone());
+        Err("Materialize does not respond".into())
+    });
     predicted.unwrap_or_else(|reason| {
         format!("may send every row again; the queries could not be compared: {reason}")
     })

@@ -79,6 +79,19 @@ fn real_server_hides_a_deleted_row_or_fails_whatever_its_pipeline_does() {
 }
 
 #[test]
+#[ignore = "needs a real server: cargo xtask test --only opensearch"]
+fn real_server_gives_a_tombstone_to_the_default_pipeline_that_a_final_one_relies_on() {
+    let search = Search::start();
+    let fill =
+        json!({ "processors": [{ "set": { "field": "v", "value": "", "override": false } }] });
+    search.ok("PUT", "/_ingest/pipeline/docs-fill", fill);
+    let both = json!({ "default_pipeline": "docs-fill", "final_pipeline": "docs-lower" });
+    let mut worker = loaded(&search, json!({ "settings": both }));
+    worker.change(200, &[("a", None)]).unwrap();
+    assert_eq!(search.values(), [("b".into(), "b".into())]);
+}
+
+#[test]
 fn a_delete_takes_no_more_requests_than_a_put_if_there_is_no_pipeline() {
     let search = Search::emulated();
     let mut worker = loaded(&search, json!({}));
@@ -125,7 +138,9 @@ fn a_pipeline_that_refuses_everything_stops_the_sink_although_the_batch_has_a_de
     let broken = json!({ "processors": [{ "lowercase": { "field": "absent" } }] });
     search.ok("PUT", "/_ingest/pipeline/docs-lower", broken);
     let changed = worker.change(200, &[("a", None), ("b", Some("C"))]);
-    assert_eq!(told(changed.unwrap_err()).0, "permanent");
+    let (kind, _, message) = told(changed.unwrap_err());
+    assert_eq!(kind, "permanent");
+    assert!(!message.contains("tombstones"), "{message}");
     assert_eq!(worker.rejected, []);
     assert!(search.values().contains(&("b".into(), "b".into())));
 }

@@ -36,10 +36,13 @@ fn a_table_that_is_emptied_between_two_runs_stops_the_sink_whatever_follows() {
         world.run(change);
         assert_eq!(permanent(world.check().0).0, "table-changed");
         world.start().unwrap();
-        assert!(
-            permanent(world.write(&[])).1.contains("was truncated"),
-            "{change}"
-        );
+        let (_, text) = permanent(world.write(&[]));
+        assert!(text.contains("was truncated"), "{change}");
+        // `check` would show what follows a semicolon as the whole remedy.
+        assert!(!text.contains("; "), "{text}");
+        world.follow_advice(&text);
+        world.start().unwrap();
+        world.write(&["0 + 2|b"]).unwrap();
     }
 }
 
@@ -120,6 +123,27 @@ fn the_checkpoint_table_of_an_earlier_release_gets_the_record_with_the_first_com
 
 #[test]
 #[ignore = "needs PostgreSQL"]
+fn a_checkpoint_table_that_is_busy_at_an_upgrade_gets_the_record_later() {
+    let mut world = deployed(t(COLUMNS), defaults(), &["0 + 1|a"]);
+    world.run(DOWNGRADE);
+    world.run("BEGIN; TABLE mz_wasm_sink");
+    world.start().unwrap();
+    for _ in 0..5 {
+        world.write(&[]).unwrap();
+    }
+    assert_eq!(world.take_logs().matches("tries again").count(), 3);
+    world.run("COMMIT");
+    for _ in 0..3 {
+        world.write(&[]).unwrap();
+    }
+    assert_eq!(world.query(RECORD), ["t"]);
+    world.run("TRUNCATE t");
+    world.start().unwrap();
+    assert_eq!(permanent(world.write(&[])).0, "table-changed");
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
 fn a_checkpoint_table_that_must_stay_as_it_is_still_works() {
     for is_published in [false, true] {
         let mut world = deployed(t(COLUMNS), defaults(), &["0 + 1|a"]);
@@ -132,7 +156,7 @@ fn a_checkpoint_table_that_must_stay_as_it_is_still_works() {
         world.start().unwrap();
         world.write(&["0 + 2|b"]).unwrap();
         let warning = world.warnings().unwrap().concat();
-        assert!(warning.contains("emptied between two runs"), "{warning}");
+        assert!(warning.contains("may not stop for an emptied"), "{warning}");
 
         // A running worker remembers its tables.
         world.run("TRUNCATE t");

@@ -200,8 +200,6 @@ fn a_rollout_that_changes_copied_pod_labels_is_no_outage() {
             "pod",
             "pod_template_hash",
             "controller_revision_hash",
-            "statefulset_kubernetes_io_pod_name",
-            "apps_kubernetes_io_pod_index",
             "app_kubernetes_io_version",
             "helm_sh_chart",
         ];
@@ -215,6 +213,26 @@ fn a_rollout_that_changes_copied_pod_labels_is_no_outage() {
     // The new pod ends after half an hour, and nothing replaces it.
     let alerts = evaluate(&rules, &input, &[(FIRING, 25), (DOWN, 40)]);
     assert_eq!(Vec::from_iter(alerts.iter().map(Vec::len)), [0, 1]);
+}
+
+#[test]
+#[ignore = "needs Prometheus"]
+fn a_deleted_pod_of_a_stateful_set_is_an_outage_unless_another_has_its_sinks() {
+    let rules = std::fs::read_to_string(ALERTS).unwrap();
+    for (remaining_sink, pages) in [("t", 1), ("s", 0)] {
+        let mut input = Vec::new();
+        for (pod, sink, values) in [(0, "s", "1x20 stale"), (1, remaining_sink, "1x60")] {
+            let labels = format!(
+                "job='sinks',instance='{pod}',statefulset_kubernetes_io_pod_name='mz-{pod}',\
+                 apps_kubernetes_io_pod_index='{pod}'"
+            );
+            let commits = format!("mz_sink_commits_total{{tenant='acme',sink='{sink}',{labels}}}");
+            for series in [format!("up{{{labels}}}"), commits] {
+                input.push(json!({ "series": series, "values": values }));
+            }
+        }
+        assert_eq!(evaluate(&rules, &input, &[(DOWN, 25)])[0].len(), pages);
+    }
 }
 
 #[test]

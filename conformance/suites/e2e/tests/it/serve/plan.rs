@@ -1,6 +1,7 @@
 //! `plan` and `apply`: changes are looked at first, and then put into the directory.
 
 use std::ffi::OsStr;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
 use e2e::{Ended, PATIENCE};
@@ -189,4 +190,42 @@ async fn a_plan_says_whether_an_edited_query_sends_every_row_again() {
         let words: [&dyn AsRef<OsStr>; 5] = [&"plan", &"--config-dir", &live, &"--from", &new];
         run(&words, &world.file("")).await.assert(0, &[expected]);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
+async fn a_plan_waits_once_for_a_silent_server_and_needs_no_cache() {
+    let folder = e2e::folder().unwrap();
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let tenant = format!(
+        "objects = ['materialize.public.*']\nallow_queries = true\ngrants.http = ['https://hooks.example']\n\
+         materialize.url = 'postgres://u@{}/db?sslmode=disable'",
+        silent.local_addr().unwrap()
+    );
+    let [live, new] = [("live", "k, v"), ("new", "k")].map(|(name, columns)| {
+        let directory = folder.path().join(name);
+        fs::create_dir_all(directory.join("tenants")).unwrap();
+        fs::create_dir_all(directory.join("sinks/acme")).unwrap();
+        fs::write(directory.join("tenants/acme.toml"), &tenant).unwrap();
+        for sink in ["a", "b"] {
+            let text = format!(
+                "version = 2\ncomponent.file = 'builtin:webhook'\nsink.url = 'https://hooks.example/{sink}'\n\
+                 source = {{ query = 'SELECT {columns} FROM t', name = 'q', key = 'k' }}"
+            );
+            fs::write(directory.join(format!("sinks/acme/{sink}.toml")), text).unwrap();
+        }
+        directory
+    });
+    let cache = folder.path().join("mz-wasm-sink/components");
+    fs::create_dir_all(&cache).unwrap();
+    fs::set_permissions(&cache, fs::Permissions::from_mode(0o775)).unwrap();
+
+    let words: [&dyn AsRef<OsStr>; 5] = [&"plan", &"--config-dir", &live, &"--from", &new];
+    let variables = [("XDG_CACHE_HOME", folder.path().to_str().unwrap())];
+    let host = Host::start_in(&words.map(AsRef::as_ref), folder.path(), &variables).unwrap();
+    let ended = host.end(PATIENCE).await.unwrap();
+    ended.assert(0, &["compiling without a cache"]);
+    assert_eq!(ended.stdout.matches("does not respond").count(), 2);
+    silent.set_nonblocking(true).unwrap();
+    assert!(silent.incoming().map_while(Result::ok).count() <= 1);
 }
