@@ -18,6 +18,7 @@ use mz_sink_protocol::delivery::{
 use mz_sink_protocol::keys;
 use mz_sink_protocol::release::CHUNK_BYTES;
 use mz_sink_protocol::types::{Op, Timestamp};
+use unicode_normalization::UnicodeNormalization as _;
 
 use super::{BatchReader, Loaded, Part, Placed, Prepare, load};
 use crate::mutex::lock;
@@ -78,8 +79,8 @@ pub(super) struct Attempt {
     /// The positions of the last pull.
     last_pull: Range<u64>,
     pulled: Option<PulledChunks>,
-    /// The hashes of the folded keys of the batch's puts, once they were needed.
-    put_keys: OnceLock<HashSet<u64>>,
+    /// The hashes of the folded keys of the batch's puts, with their views, once they were needed.
+    put_keys: OnceLock<HashSet<(u64, u32)>>,
 }
 
 impl BatchReader {
@@ -223,13 +224,27 @@ impl BatchReader {
         (parts.into_iter()).map_while(move |it| Some((it.origin, load(&it.part, &spill).ok()?)))
     }
 
-    /// Whether a row deletes a key that the batch also puts in another case or with other padding. Many
-    /// targets have one record for both, so that delete must never follow the put.
+    /// Whether a row deletes a key that the batch also puts in [another spelling](fold). Many targets
+    /// have one record for both, so that delete must never follow the put.
     pub(crate) fn is_respelled(&self, chunk: &Chunk, row: usize) -> bool {
+        self.is_put_in(chunk.view, chunk, row)
+    }
+
+    /// Whether a row of a shared target deletes a key that the batch puts only in another view. The
+    /// views can be in one collection, so that delete must never follow the put either.
+    pub(crate) fn is_moved(&self, chunk: &Chunk, row: usize) -> bool {
+        let mut others = (0..self.views.len() as u32).filter(|view| *view != chunk.view);
+        self.prepare.mode.shares_target()
+            && others.any(|view| self.is_put_in(view, chunk, row))
+            && !self.is_respelled(chunk, row)
+    }
+
+    /// Whether a row is a delete, and the batch puts its folded key in `view`.
+    fn is_put_in(&self, view: u32, chunk: &Chunk, row: usize) -> bool {
         let folded = |chunk: &Chunk, row| {
             let key = keys::key(&self.views[chunk.view as usize], chunk, row).into_iter();
-            let key = Vec::from_iter(key.map(|text| text.map(|it| it.trim().to_lowercase())));
-            BuildHasherDefault::<DefaultHasher>::default().hash_one((chunk.view, key))
+            let key = Vec::from_iter(key.map(|text| text.map(|it| fold(&it))));
+            BuildHasherDefault::<DefaultHasher>::default().hash_one(key)
         };
         let put_keys = || {
             let parts = self.attempt.whole.as_ref().unwrap_or(&self.parts).iter();
@@ -237,12 +252,12 @@ impl BatchReader {
             let mut hashes = HashSet::new();
             for chunk in parts.filter_map(|placed| load(&placed.part, &self.prepare.spill).ok()) {
                 let puts = (0..chunk.rows()).filter(|row| chunk.op(*row) == Op::Put);
-                hashes.extend(puts.map(|row| folded(&chunk, row)));
+                hashes.extend(puts.map(|row| (folded(&chunk, row), chunk.view)));
             }
             hashes
         };
         chunk.op(row) == Op::Delete
-            && (self.attempt.put_keys.get_or_init(put_keys)).contains(&folded(chunk, row))
+            && (self.attempt.put_keys.get_or_init(put_keys)).contains(&(folded(chunk, row), view))
     }
 
     /// Returns the maximum number of rows in the sink's next pull.
@@ -334,6 +349,12 @@ impl BatchReader {
             ..Self::new(&self.prepare, info, self.views.clone(), parts)
         }
     }
+}
+
+/// Removes what targets commonly ignore in a key: case, accents, spaces and punctuation.
+fn fold(text: &str) -> String {
+    let letters = text.nfkd().filter(|letter| letter.is_alphanumeric());
+    letters.collect::<String>().to_lowercase()
 }
 
 impl Prepare {

@@ -176,7 +176,7 @@ impl<S: Sink> Delivery<'_, S> {
                         let mut verdict = mode.judge(origin, chunk.op(row), change, &record);
                         let mut is_late =
                             matches!(verdict, Verdict::Send(stage, _) if stage != Stage::First);
-                        if is_late && rows.is_respelled(chunk, row) {
+                        if is_late && (rows.is_respelled(chunk, row) || rows.is_moved(chunk, row)) {
                             (verdict, is_late) = (Verdict::Send(Stage::First, None), false);
                         }
                         verdicts.push(position, verdict, since);

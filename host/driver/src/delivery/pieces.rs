@@ -128,7 +128,17 @@ impl<S: Sink> Delivery<'_, S> {
         let deletes = batch.visible_before(prepare.settled().leading_deletes);
         let first_late = batch.visible_before(batch.whole_rows() - prepare.settled().late);
         let end = batch.visible_before(end);
+        let has_move = |batch: &BatchReader| {
+            (prepare.settled().retries.rows()).any(|row| batch.is_moved(row, 0))
+        };
         while batch.position < end {
+            // The delete of a row that moves between views has its last chance before the first put.
+            if batch.position == deletes && has_move(batch) {
+                self.retry(batch, true).await?;
+                if has_move(batch) {
+                    self.end_retries(batch, true)?;
+                }
+            }
             if batch.position == first_late && !is_retry {
                 prepare.piece_size().expect_conflicts();
             }
@@ -138,7 +148,8 @@ impl<S: Sink> Delivery<'_, S> {
                 max_rows = max_rows.min(first_late - batch.position);
             }
             // Deletes that cost nothing, as for a sink that never deletes, say nothing about its puts.
-            if batch.position < deletes && prepare.piece_size().was_free() {
+            let was_free = prepare.piece_size().was_free();
+            if batch.position < deletes && (was_free || has_move(batch)) {
                 max_rows = max_rows.min(deletes - batch.position);
             }
             let taken = batch.take(max_rows.min(end - batch.position)).await;
@@ -158,21 +169,22 @@ impl<S: Sink> Delivery<'_, S> {
                 prepare.piece_size().forget_free_rows();
             }
             if prepare.settled().retries.is_full(prepare.memory / 4) {
-                self.retry(batch).await?;
+                self.retry(batch, batch.position <= deletes).await?;
                 self.end_retries(batch, true)?;
             }
         }
-        self.retry(batch).await
+        self.retry(batch, false).await
     }
 
     /// Sends the refused rows again, for as long as that delivers some of them.
-    async fn retry(&mut self, batch: &BatchReader) -> Result<(), Error> {
+    async fn retry(&mut self, batch: &BatchReader, precedes_puts: bool) -> Result<(), Error> {
         let prepare = self.prepare;
         let mut round = Vec::new();
         loop {
             if round.is_empty() {
                 round = prepare.settled().retries.next_round();
                 round.retain(|retry| !batch.is_respelled(&retry.row, 0));
+                round.retain(|retry| precedes_puts || !batch.is_moved(&retry.row, 0));
             }
             // A row that fails its write would hide the outcomes of the others.
             let is_rejected = |retry: &Retry| matches!(retry.refusal, Refusal::Rejected(_));

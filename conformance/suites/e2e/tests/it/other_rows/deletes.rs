@@ -185,10 +185,43 @@ async fn a_delete_with_a_conflict_lets_other_puts_pass_but_not_its_new_spelling(
     fixture.run(KEEP).await.assert(0, &["met a conflict"]);
     assert_eq!(fixture.keys("main"), "b c");
 
-    fixture.sql("UPDATE t SET k = 'B' WHERE k = 'b'").await;
+    for (old, new) in [("b", "B"), ("B", "B-"), ("B-", "Ḃ")] {
+        let rename = format!("UPDATE t SET k = '{new}' WHERE k = '{old}'");
+        fixture.sql(&rename).await;
+        let before = fixture.keys("main");
+        fixture.fail_writes(1, 409, None);
+        fixture.run(KEEP).await.assert(1, &["409"]);
+        assert_eq!(fixture.keys("main"), before);
+        fixture.run(KEEP).await.assert(0, &[]);
+        let mut expected = [new, "c"];
+        expected.sort_unstable();
+        assert_eq!(fixture.keys("main"), expected.join(" "));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
+async fn a_delete_with_a_conflict_never_follows_the_put_of_its_key_in_another_view() {
+    let fixture = Fixture::new(Quirks {
+        single_index: Some("t"),
+        ..Quirks::default()
+    })
+    .await;
+    fixture.configure(&["t", "u"]);
+    fixture.sql("INSERT INTO t VALUES ('c', 'three')").await;
+    let run = format!("{KEEP} --set verify.on_start=false");
+    fixture.run(&run).await.assert(0, &[]);
+    fixture.sql("DELETE FROM t WHERE k = 'a'").await;
+    fixture.sql("INSERT INTO u VALUES ('a', 'moved')").await;
     fixture.fail_writes(1, 409, None);
-    fixture.run(KEEP).await.assert(1, &["409"]);
-    assert_eq!(fixture.keys("main"), "b c");
-    fixture.run(KEEP).await.assert(0, &[]);
-    assert_eq!(fixture.keys("main"), "B c");
+    fixture.run(&run).await.assert(1, &["409"]);
+    fixture.run(&run).await.assert(0, &[]);
+    assert_eq!(fixture.keys("main"), "a b c");
+
+    // Another delete may end the conflict, as that of a child does for its parent.
+    fixture.sql("DELETE FROM t").await;
+    fixture.sql("INSERT INTO u VALUES ('b', 'moved')").await;
+    fixture.fail_writes(1, 409, None);
+    fixture.run(&run).await.assert(0, &["met a conflict"]);
+    assert_eq!(fixture.keys("main"), "a b");
 }
