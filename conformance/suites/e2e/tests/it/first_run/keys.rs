@@ -221,11 +221,20 @@ async fn previous_rows_that_have_outgrown_the_constant_key_get_a_command_that_wo
     let run = format!("run {sink} --once");
     shell.expect(&run, 1, "to switch to its key").await;
     let resnapshot = format!("resnapshot --yes {sink}");
+    let earlier = receiver.received().len();
     shell.expect(&resnapshot, 0, "").await;
     shell.expect(&run, 0, "").await;
-    let requests = receiver.received();
-    let last = String::from_utf8_lossy(requests.last().unwrap().body.as_ref());
-    assert!(last.contains("\"id\":2"), "{last}");
+    // The events of different keys are sent concurrently.
+    let requests = receiver.received().split_off(earlier);
+    let bodies = String::from_iter(
+        requests
+            .iter()
+            .map(|it| String::from_utf8_lossy(it.body.as_ref())),
+    );
+    assert!(
+        bodies.contains("\"id\":1") && bodies.contains("\"id\":2"),
+        "{bodies}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
