@@ -233,10 +233,13 @@ impl BatchReader {
     /// Whether a row of a shared target deletes a key that the batch puts only in another view. The
     /// views can be in one collection, so that delete must never follow the put either.
     pub(crate) fn is_moved(&self, chunk: &Chunk, row: usize) -> bool {
+        self.prepare.mode.shares_target() && self.is_put_elsewhere(chunk, row)
+    }
+
+    /// Whether a row deletes a key that the batch puts only in another view.
+    pub(crate) fn is_put_elsewhere(&self, chunk: &Chunk, row: usize) -> bool {
         let mut others = (0..self.views.len() as u32).filter(|view| *view != chunk.view);
-        self.prepare.mode.shares_target()
-            && others.any(|view| self.is_put_in(view, chunk, row))
-            && !self.is_respelled(chunk, row)
+        others.any(|view| self.is_put_in(view, chunk, row)) && !self.is_respelled(chunk, row)
     }
 
     /// Whether a row is a delete, and the batch puts its folded key in `view`.

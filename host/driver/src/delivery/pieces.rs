@@ -279,7 +279,7 @@ impl<S: Sink> Delivery<'_, S> {
             Ok(()) => {
                 prepare.piece_size().delivered(count, prepare.traffic());
                 let refusal = |index| Some(rejected.get(&index)?.clone().map(Refusal::Rejected));
-                self.record(&rows, rejected.is_empty(), refusal);
+                self.record(batch, &rows, rejected.is_empty(), refusal);
                 if has_delivered {
                     prepare.settled().retries.record_delivery();
                 }
@@ -298,7 +298,8 @@ impl<S: Sink> Delivery<'_, S> {
                 } else if prepare.settled().retries.is_empty() && !rows.is_retry {
                     tracing::info!("a row has met a conflict, and is tried again after the others");
                 }
-                self.record(&rows, false, |_| Some(Some(Refusal::Failed(error.clone()))));
+                let refusal = |_| Some(Some(Refusal::Failed(error.clone())));
+                self.record(batch, &rows, false, refusal);
             }
             Err(error) => return Err(error.into()),
         }
@@ -313,6 +314,7 @@ impl<S: Sink> Delivery<'_, S> {
     /// it was delivered, or `Some(None)` if it has become a dead letter.
     fn record(
         &mut self,
+        batch: &BatchReader,
         rows: &Rows,
         all_delivered: bool,
         refusal_of: impl Fn(u64) -> Option<Option<Refusal>>,
@@ -343,6 +345,18 @@ impl<S: Sink> Delivery<'_, S> {
             }
             match refusal {
                 Some(Some(refusal)) => {
+                    // Unrelated views often have equal keys, so the delete is not held back.
+                    if queued.is_none()
+                        && !prepare.mode.shares_target()
+                        && batch.is_put_elsewhere(chunk, row)
+                        && !(settled.retries.rows()).any(|row| batch.is_put_elsewhere(row, 0))
+                    {
+                        tracing::warn!(
+                            "a refused delete is tried again after another view's put of the same \
+                             key; if both views write to one collection, it removes that record, so \
+                             set `target.other_rows = \"keep\"` and run `resnapshot`"
+                        );
+                    }
                     let retry = Retry {
                         position,
                         row: select(chunk, row..row + 1),

@@ -129,11 +129,16 @@ component = {{ file = {component:?}, cache_dir = {:?} }}\n",
 
     /// Applies the next put or delete, and withholds its response.
     fn hold_next_write(&self) {
+        self.hold_write_after(0);
+    }
+
+    fn hold_write_after(&self, skip: u64) {
         self.server.add_faults([FaultRule {
             matches: Match {
                 method: Some("POST".into()),
                 ..Match::default()
             },
+            skip,
             ..FaultRule::next(Fault {
                 hold_answer: true,
                 ..Fault::default()
@@ -144,6 +149,10 @@ component = {{ file = {component:?}, cache_dir = {:?} }}\n",
     /// Kills a run after the target has applied its first puts, and before their commit.
     async fn kill_in_snapshot(&self, line: &str) {
         self.hold_next_write();
+        self.kill_at_held_write(line).await;
+    }
+
+    async fn kill_at_held_write(&self, line: &str) {
         let mut host = start(&self.world, line);
         host.until("a held request", async |_| self.server.held() > 0)
             .await;

@@ -225,3 +225,72 @@ async fn a_delete_with_a_conflict_never_follows_the_put_of_its_key_in_another_vi
     fixture.run(&run).await.assert(0, &["met a conflict"]);
     assert_eq!(fixture.keys("main"), "a b");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
+async fn a_moved_row_survives_a_crash_between_two_conflicts() {
+    // The crash hits the other delete, the retried one, or the first put.
+    for writes_before_crash in 0..3 {
+        let fixture = Fixture::new(Quirks {
+            single_index: Some("t"),
+            ..Quirks::default()
+        })
+        .await;
+        fixture.configure(&["t", "u"]);
+        let run = format!("{KEEP} --set verify.on_start=false");
+        fixture.run(&run).await.assert(0, &[]);
+        fixture.sql("DELETE FROM t").await;
+        fixture
+            .sql("INSERT INTO u VALUES ('a', 'moved'), ('b', 'moved')")
+            .await;
+        fixture.fail_writes(1, 409, None);
+        fixture.hold_write_after(writes_before_crash);
+        fixture.kill_at_held_write(&run).await;
+
+        fixture.fail_writes(1, 409, None);
+        let resumed = fixture.run(&run).await;
+        if resumed.code != Some(0) {
+            resumed.assert(1, &["409"]);
+            fixture.run(&run).await.assert(0, &[]);
+        }
+        let documents = fixture.indexes.documents("main", "t");
+        assert_eq!(fixture.keys("main"), "a b", "{writes_before_crash}");
+        assert!(documents.iter().all(|document| document["v"] == "moved"));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
+async fn without_keep_a_late_delete_of_a_moved_row_warns_once_and_its_advice_restores_the_row() {
+    const WARNING: &str = "another view's put of the same key";
+    let fixture = Fixture::new(Quirks {
+        single_index: Some("t"),
+        ..Quirks::default()
+    })
+    .await;
+    fixture.configure(&["t", "u"]);
+    fixture.sql("INSERT INTO t VALUES ('c', 'three')").await;
+    let run = "run --once --set verify.on_start=false";
+    fixture.run(run).await.assert(0, &[]);
+    fixture.sql("DELETE FROM t WHERE k = 'c'").await;
+    fixture.sql("INSERT INTO u VALUES ('d', 'new')").await;
+    fixture.fail_writes(1, 409, None);
+    let unrelated = fixture.run(run).await;
+    unrelated.assert(0, &["met a conflict"]);
+    assert!(!unrelated.says(WARNING), "{}", unrelated.output);
+
+    fixture.sql("DELETE FROM t").await;
+    fixture
+        .sql("INSERT INTO u VALUES ('a', 'moved'), ('b', 'moved')")
+        .await;
+    fixture.fail_writes(2, 409, None);
+    let moved = fixture.run(run).await;
+    moved.assert(0, &["resnapshot"]);
+    assert_eq!(moved.output.matches(WARNING).count(), 1, "{}", moved.output);
+
+    let resnapshot = fixture.run("resnapshot --yes --other-rows keep").await;
+    resnapshot.assert(0, &[]);
+    let shared = format!("{run} --other-rows keep");
+    fixture.run(&shared).await.assert(0, &[]);
+    assert_eq!(fixture.keys("main"), "a b d");
+}
