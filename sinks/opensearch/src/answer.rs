@@ -75,6 +75,12 @@ pub(crate) fn outcomes(
     Result::from_iter(items.into_iter().map(outcome)).map(Some)
 }
 
+/// Whether the server has stored the first document of a request.
+pub(crate) fn is_stored(response: &Response) -> bool {
+    let answer = serde_json::from_slice::<Answer>(&response.body);
+    answer.is_ok_and(|answer| (answer.items.first()).is_some_and(|item| item.index.is_stored()))
+}
+
 impl Written {
     /// 409: the stored version is not older, so this write was late or sent twice.
     fn is_stored(&self) -> bool {

@@ -225,15 +225,19 @@ impl<H: Http> Client<H> {
     /// pipeline may rely on it.
     pub(crate) fn can_skip_pipeline(&self, index: &str, given: &Settings) -> Result<bool, Error> {
         const INDIRECT: [&str; 3] = [r#""id":"#, r#""pipeline":"#, "metadata("];
-        let given = settings::configured(given);
-        let has = |name| settings::has_pipeline(&given, name);
-        if !has("default_pipeline") || has("final_pipeline") {
+        if !settings::has_pipeline(&settings::configured(given), "default_pipeline") {
             return Ok(false);
         }
-        let found = self.of_each(index, "?filter_path=*.settings.index.default_pipeline")?;
+        let filter =
+            "?filter_path=*.settings.index.default_pipeline,*.settings.index.final_pipeline";
+        let found = self.of_each(index, filter)?;
         let found = found.into_values().next().unwrap_or_default();
-        let name = &found["settings"]["index"]["default_pipeline"];
-        let name = name.as_str().unwrap_or(NO_PIPELINE);
+        let pipeline =
+            |kind: &str| (found["settings"]["index"][kind].as_str()).unwrap_or(NO_PIPELINE);
+        if pipeline("final_pipeline") != NO_PIPELINE {
+            return Ok(false);
+        }
+        let name = pipeline("default_pipeline");
         let text = match self.get::<Value>(&format!("/_ingest/pipeline/{}", segment(name))) {
             Ok(Some(found)) => found[name].to_string(),
             Ok(None) | Err(Trouble::Refused(_)) => return Ok(false),

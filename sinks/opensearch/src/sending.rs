@@ -15,7 +15,7 @@ use mz_sink_guest::throttle::{Round, Throttle, is_throttling};
 use mz_sink_guest::wording::mismatch;
 use mz_sink_guest::{Batch, Chunk, Clock, Error, Exchange, Failure, Http, Log};
 
-use crate::answer::{Outcome, Stop, keep_for_failure, outcomes};
+use crate::answer::{Outcome, Stop, is_stored, keep_for_failure, outcomes};
 use crate::client::{Client, Quotable, Refusal, Trouble, answered};
 use crate::config::{Config, RefusedRows};
 use crate::fields::Table;
@@ -155,9 +155,7 @@ impl<'a, H: Http + Clock + Log, B: Batch> RequestLoop<'a, H, B> for Sending<'a, 
     }
 
     fn start(&mut self, work: &mut Work) -> Result<Option<(H::Exchange, usize)>, Unsent> {
-        let (view, bytes) = (work.chunk.view(), work.body.len());
-        let place = self.places[view].as_ref().ok_or(Unsent::Missing(view))?;
-        let path = format!("/{}/_bulk?{ANSWER}", segment(&rows_alias(&place.name)));
+        let (path, bytes) = (self.bulk_path(work)?, work.body.len());
         let body = std::mem::take(&mut work.body);
         let exchange = self.client.start("POST", &path, body);
         Ok(Some((exchange.map_err(Trouble::of_idempotent)?, bytes)))
@@ -196,7 +194,12 @@ impl<'a, H: Http + Clock + Log, B: Batch> RequestLoop<'a, H, B> for Sending<'a, 
         };
         let (table, host) = (&self.tables[view], self.client.host());
         let skips = self.skips_pipeline.get(&view) == Some(&true);
-        let outcomes = match outcomes(&response, work.tombstones(), skips, table, host) {
+        let mut judged = outcomes(&response, work.tombstones(), skips, table, host);
+        let is_refused = matches!(judged, Err(Stop::Trouble(Trouble::Refused(_))));
+        if skips && is_refused && self.pipeline_accepts_tombstone(&work)? {
+            judged = outcomes(&response, work.tombstones(), false, table, host);
+        }
+        let outcomes = match judged {
             Ok(None) => {
                 self.stored(&work.chunk, &work.rows, batch);
                 self.requests.throttle.succeeded();
@@ -258,6 +261,36 @@ impl<'a, H: Http + Clock + Log> Sending<'a, H> {
             views: BTreeMap::new(),
             skips_pipeline: BTreeMap::new(),
         }
+    }
+
+    fn bulk_path(&self, work: &Work) -> Result<String, Unsent> {
+        let view = work.chunk.view();
+        let place = self.places[view].as_ref().ok_or(Unsent::Missing(view))?;
+        Ok(format!(
+            "/{}/_bulk?{ANSWER}",
+            segment(&rows_alias(&place.name))
+        ))
+    }
+
+    /// Sends a tombstone of `work` again, through the pipeline that it has skipped. If it passes, the
+    /// pipeline does not refuse everything. Its version keeps it from changing a stored document.
+    fn pipeline_accepts_tombstone(&self, work: &Work) -> Result<bool, Unsent> {
+        let Some(at) = work.tombstones().position(|is_tombstone| is_tombstone) else {
+            return Ok(false);
+        };
+        let (table, row) = (&self.tables[work.chunk.view()], &work.rows[at..=at]);
+        let body = lines::body(
+            table,
+            &work.chunk,
+            row,
+            work.kind,
+            false,
+            work.written_at_ms,
+            0,
+        )?;
+        let response = (self.client.start("POST", &self.bulk_path(work)?, body))
+            .and_then(|exchange| answered(exchange.wait(), Quotable::HoldsRows));
+        Ok(is_stored(&response.map_err(Trouble::of_idempotent)?))
     }
 
     fn skips_pipeline(&mut self, work: &Work) -> Result<bool, Error> {

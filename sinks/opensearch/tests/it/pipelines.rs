@@ -81,14 +81,33 @@ fn real_server_hides_a_deleted_row_or_fails_whatever_its_pipeline_does() {
 #[test]
 #[ignore = "needs a real server: cargo xtask test --only opensearch"]
 fn real_server_gives_a_tombstone_to_the_default_pipeline_that_a_final_one_relies_on() {
-    let search = Search::start();
-    let fill =
-        json!({ "processors": [{ "set": { "field": "v", "value": "", "override": false } }] });
-    search.ok("PUT", "/_ingest/pipeline/docs-fill", fill);
+    let default = json!({ "default_pipeline": "docs-fill" });
     let both = json!({ "default_pipeline": "docs-fill", "final_pipeline": "docs-lower" });
-    let mut worker = loaded(&search, json!({ "settings": both }));
-    worker.change(200, &[("a", None)]).unwrap();
-    assert_eq!(search.values(), [("b".into(), "b".into())]);
+    // The index keeps a final pipeline that `settings` no longer names.
+    for later in [&both, &default] {
+        let search = Search::start();
+        let fill =
+            json!({ "processors": [{ "set": { "field": "v", "value": "", "override": false } }] });
+        search.ok("PUT", "/_ingest/pipeline/docs-fill", fill);
+        loaded(&search, json!({ "settings": both }));
+        let mut worker = Worker::start(&search, json!({ "settings": later }));
+        worker.change(200, &[("a", None)]).unwrap();
+        assert_eq!(search.values(), [("b".into(), "b".into())]);
+    }
+}
+
+#[test]
+#[ignore = "needs a real server: cargo xtask test --only opensearch"]
+fn real_server_rejects_a_row_beside_a_delete_that_its_pipeline_accepts() {
+    let search = Search::start();
+    let mut worker = loaded(&search, piped());
+    let convert = json!({ "if": "ctx.v == 'bad'", "field": "v", "type": "integer" });
+    let pipeline = json!({ "processors": [{ "convert": convert }] });
+    search.ok("PUT", "/_ingest/pipeline/docs-lower", pipeline);
+    let rows = [("a", None), ("b", Some("bad"))];
+    worker.change(200, &rows).unwrap();
+    assert_eq!(worker.rejected.len(), 1);
+    assert!(search.values().iter().all(|(key, _)| key != "a"));
 }
 
 #[test]
