@@ -354,7 +354,7 @@ impl<S: Sink> Delivery<'_, S> {
                         tracing::warn!(
                             "a refused delete is tried again after another view's put of the same \
                              key; if both views write to one collection, it removes that record, so \
-                             set `target.other_rows = \"keep\"` and run `resnapshot`"
+                             stop the sink, set `target.other_rows = \"keep\"`, and run `resnapshot`"
                         );
                     }
                     let retry = Retry {
