@@ -101,7 +101,18 @@ async fn a_dropped_view_is_named_at_once() {
         .sql(&["DROP MATERIALIZED VIEW totals"])
         .await
         .unwrap();
-    shell.status(sink, 1, "stuck", "totals was dropped").await;
+    // Between the subscription's error and the next lookup, only the server's message names the view.
+    let check = format!("status {sink} --check");
+    let first = shell.expect(&check, 1, "").await.replace('"', "");
+    assert!(
+        first.starts_with("stuck") && first.contains("totals was dropped"),
+        "{first}"
+    );
+    host.until("the view's name in the first line", async |_| {
+        let output = shell.expect(&check, 1, "stuck").await;
+        (output.lines().next()).is_some_and(|line| line.contains("totals was dropped"))
+    })
+    .await;
     host.until("the report of the dropped view", async |_| {
         shell.expect("sinks", 0, "").await.contains("dropped")
     })
