@@ -20,6 +20,9 @@ mod pacing;
 pub(crate) use faults::{Blow, Fault, Faults, Strike};
 pub(crate) use keys::Duplicates;
 
+/// The age at which a hold is released although the profile has `keeps_holds`.
+pub(crate) const KEPT_HOLD_LIMIT: Duration = Duration::from_secs(150);
+
 /// The kind of a target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
@@ -298,7 +301,7 @@ impl Profile {
             self.keeps_holds = dice.chance(150);
         }
         if self.keeps_holds {
-            self.settings.holds = Holds::UpTo(Duration::from_secs(150));
+            self.settings.holds = Holds::UpTo(KEPT_HOLD_LIMIT);
             let faults = [Fault::FellBehind, Fault::Retryable, Fault::KeyViolation];
             self.faults = faults.into_iter().fold(Faults::default(), Faults::with);
         }

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use crate::dice::Dice;
 use crate::ids::WorkerId;
 use crate::point::point;
-use crate::profile::{Fault, Kind};
+use crate::profile::{Fault, KEPT_HOLD_LIMIT, Kind};
 use crate::state::Shared;
 use crate::worker::Mark;
 use crate::world::Session;
@@ -120,7 +120,11 @@ impl ModelSource {
             self.sim.state().workers[self.worker].source_failed(error);
             let must_resume = {
                 let state = self.sim.state();
-                self.worker == 0 && state.profile.keeps_holds && !state.calm
+                // A very slow write can outlast every hold that covers the committed frontier.
+                let frontier = state.targets[state.workers[self.worker].target].frontier;
+                let lag = frontier.map_or(0, |at| state.world.clock.saturating_sub(at));
+                let has_expired = Duration::from_millis(lag) >= KEPT_HOLD_LIMIT;
+                self.worker == 0 && state.profile.keeps_holds && !state.calm && !has_expired
             };
             if must_resume && error.code.as_deref() == Some("22000") {
                 self.sim

@@ -32,6 +32,12 @@ fn an_event_sink_deletes_the_older_state_of_a_rejected_row_despite_a_lost_reques
 }
 
 #[test]
+fn a_write_that_outlasts_its_hold_breaks_no_promise() {
+    let (_, report) = run_seed(981_491, &Cut::default(), None).unwrap();
+    assert_eq!(report.broken, None);
+}
+
+#[test]
 fn a_continued_resync_keeps_the_dead_letter_of_an_unchanged_row() {
     let cut = Cut {
         strike: Some("pause@42".into()),
