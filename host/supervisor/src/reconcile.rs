@@ -213,6 +213,10 @@ impl Reconciler {
         });
         let invalid = listing.sinks.iter().filter(|(_, sink)| sink.is_err());
         let invalid: BTreeSet<_> = invalid.map(|(name, _)| name.clone()).collect();
+        let contents = listing.sinks.iter();
+        let contents = contents
+            .filter_map(|(name, sink)| Some((name.clone(), sink.as_ref().ok()?.content)))
+            .collect();
         // Invalid sinks are reported separately.
         let sinks = listing.sinks.into_iter().filter_map(|(name, sink)| {
             let sink = sink.ok().filter(|sink| sink.enabled && is_own(&name))?;
@@ -228,6 +232,8 @@ impl Reconciler {
                 _ => drop(self.handles.insert(name, SinkHandle::start(sink, launcher))),
             }
         }
+        let versions = &self.resources.versions;
+        versions.set_applied(contents, &stability.unstable);
         self.admin.record_runs();
         let handles = &self.handles;
         self.fleet.retain(|name| {

@@ -1,6 +1,6 @@
 //! Which version of a sink its commands use.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 
 use mz_sink_admin::Record;
@@ -44,6 +44,9 @@ struct Known {
     started: BTreeMap<SinkName, Started>,
     /// The last valid configuration of each sink.
     desired: BTreeMap<SinkName, Arc<TenantSink>>,
+    /// The content of each valid configuration that the reconciler has acted on. It trails
+    /// `desired` while a file settles.
+    applied: BTreeMap<SinkName, u64>,
     /// The tenants' current grants.
     tenants: Listing,
 }
@@ -70,6 +73,23 @@ impl Versions {
             }
         }
         known.tenants = listing.last_valid_grants(&known.tenants);
+    }
+
+    /// Notes that the reconciler has acted on `contents`, except for the `unstable` sinks.
+    pub fn set_applied(
+        &self,
+        mut contents: BTreeMap<SinkName, u64>,
+        unstable: &BTreeSet<SinkName>,
+    ) {
+        let applied = &mut lock(&self.0).applied;
+        applied.retain(|name, _| unstable.contains(name));
+        contents.retain(|name, _| !unstable.contains(name));
+        applied.append(&mut contents);
+    }
+
+    /// Whether `sink` is the configuration that the reconciler has acted on last.
+    pub fn is_applied(&self, name: &SinkName, sink: &TenantSink) -> bool {
+        lock(&self.0).applied.get(name) == Some(&sink.content)
     }
 
     /// Notes a worker before it runs.

@@ -13,6 +13,8 @@ use mz_sink_runtime::escape::one_line;
 use tokio::time::{Instant, sleep};
 
 use crate::lifecycle::{PROBATION, PROBATION_RETRIES};
+use crate::names::sink_name;
+use crate::versions::Versions;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -68,8 +70,14 @@ pub(super) fn response(error: &Failure, name: &Name) -> ActionError {
 
 /// Succeeds at the first commit of `sink`, or if it has claimed its checkpoint and had no error by the
 /// deadline, as in a large snapshot.
-pub(super) async fn started(fleet: &Fleet, name: &Name, sink: &TenantSink) -> Result<(), Failure> {
+pub(super) async fn started(
+    fleet: &Fleet,
+    versions: &Versions,
+    name: &Name,
+    sink: &TenantSink,
+) -> Result<(), Failure> {
     if !sink.enabled {
+        until(|| versions.is_applied(&sink_name(name), sink)).await;
         return Ok(());
     }
     // A target that hangs is an error only once a request has timed out.
@@ -115,14 +123,21 @@ fn judge(record: &Record, content: u64, is_late: bool) -> Option<Result<(), Fail
     (is_late && has_claimed || progress.seen.activity == Activity::StandingBy).then_some(Ok(()))
 }
 
-/// Waits until no worker runs `sink`, so that a second attempt does not inherit its failures.
-pub(super) async fn replaced(fleet: &Fleet, name: &Name, sink: &TenantSink) {
+/// Waits until the supervisor has dropped `sink` for the restored version, and no worker runs it.
+/// Otherwise the next command could start it again, or inherit its failures.
+pub(super) async fn replaced(fleet: &Fleet, versions: &Versions, name: &Name, sink: &TenantSink) {
     let runs_it = |record: Arc<Record>| {
         let started = record.rollout().started;
         record.has_worker() && started.is_some_and(|started| started.content == sink.content)
     };
+    let own = sink_name(name);
+    until(|| !versions.is_applied(&own, sink) && !fleet.get(name).is_some_and(runs_it)).await;
+}
+
+/// Waits until `is_done`, for at most [`PROBATION`].
+async fn until(is_done: impl Fn() -> bool) {
     let deadline = Instant::now() + PROBATION;
-    while fleet.get(name).is_some_and(runs_it) && Instant::now() < deadline {
+    while !is_done() && Instant::now() < deadline {
         sleep(POLL_INTERVAL).await;
     }
 }

@@ -124,6 +124,27 @@ async fn the_advice_for_a_new_key_works() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the test components"]
+async fn a_disabled_version_is_in_force_when_deploy_returns_and_after_a_failed_successor() {
+    let mut fixture = Fixture::start().await;
+    fixture.deploy().await;
+    fixture.delivers(1).await;
+    let good = fs::read_to_string(fixture.directory.path("../home/s0.toml")).unwrap();
+    fixture.change(&good, &format!("enabled = false\n{good}"));
+    let deploy = "deploy -c changed.toml --name s0";
+    fixture.run(DEPLOY, deploy).await.prints("and disabled");
+    let stops = |log: String| log.matches("disabled sink=acme/s0").count();
+    assert_eq!(stops(fixture.host.output()), 1);
+
+    fixture.change("key = ['k']", "key = ['k', 'v']");
+    let says = ["error[rolled-back]", "the previous version was restored"];
+    fixture.run(DEPLOY, deploy).await.assert(1, &says);
+    assert_eq!(stops(fixture.host.output()), 2);
+    fixture.deploy().await;
+    fixture.delivers(2).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
 async fn another_component_under_the_name_of_a_removed_sink_starts_as_advised() {
     let mut fixture = Fixture::start().await;
     // The view is empty, so the webhook sends nothing to the store's URL.
