@@ -191,8 +191,13 @@ impl Deployer {
         }
         files.write(Some(proposal.text().to_owned())).await?;
         self.directory.reload.notify_one();
-        let versions = &self.resources.versions;
-        let Err(cause) = outcome::started(&self.fleet, versions, name, &sink).await else {
+        let result = if sink.enabled {
+            outcome::started(&self.fleet, name, &sink).await
+        } else {
+            outcome::stopped(&self.fleet, name, &self.directory.reload).await;
+            Ok(())
+        };
+        let Err(cause) = result else {
             return Ok((outcome::describe(&self.fleet, name, &sink), warnings));
         };
         // A removed sink of this name has left state, and `resnapshot` needs a sink to act on.
@@ -218,7 +223,7 @@ impl Deployer {
                 self.undeployed.insert(name, listing, failure);
             }
         } else if !is_unchanged {
-            outcome::replaced(&self.fleet, versions, name, &sink).await;
+            outcome::replaced(&self.fleet, &self.resources.versions, name, &sink).await;
         }
         let error = outcome::rolled_back(&cause, undone, is_rollback);
         Err(outcome::response(&error, name))

@@ -70,16 +70,7 @@ pub(super) fn response(error: &Failure, name: &Name) -> ActionError {
 
 /// Succeeds at the first commit of `sink`, or if it has claimed its checkpoint and had no error by the
 /// deadline, as in a large snapshot.
-pub(super) async fn started(
-    fleet: &Fleet,
-    versions: &Versions,
-    name: &Name,
-    sink: &TenantSink,
-) -> Result<(), Failure> {
-    if !sink.enabled {
-        until(|| versions.is_applied(&sink_name(name), sink)).await;
-        return Ok(());
-    }
+pub(super) async fn started(fleet: &Fleet, name: &Name, sink: &TenantSink) -> Result<(), Failure> {
     // A target that hangs is an error only once a request has timed out.
     let patience = PROBATION.saturating_add(sink.config.limits.http_timeout.min(5 * PROBATION));
     let deadline = Instant::now() + patience;
@@ -131,21 +122,19 @@ pub(super) async fn replaced(fleet: &Fleet, versions: &Versions, name: &Name, si
         record.has_worker() && started.is_some_and(|started| started.content == sink.content)
     };
     let own = sink_name(name);
-    until(|| !versions.is_applied(&own, sink) && !fleet.get(name).is_some_and(runs_it)).await;
-}
-
-/// Waits until `is_done`, for at most [`PROBATION`].
-async fn until(is_done: impl Fn() -> bool) {
+    let remains = || versions.is_applied(&own, sink) || fleet.get(name).is_some_and(runs_it);
     let deadline = Instant::now() + PROBATION;
-    while !is_done() && Instant::now() < deadline {
+    while remains() && Instant::now() < deadline {
         sleep(POLL_INTERVAL).await;
     }
 }
 
-/// What a sink does after [`started`] has succeeded, as the end of a sentence.
+/// What a sink does after [`started`] or [`stopped`], as the end of a sentence.
 pub(super) fn describe(fleet: &Fleet, name: &Name, sink: &TenantSink) -> String {
-    match fleet.get(name).filter(|_| sink.enabled) {
-        None => ", and disabled by `enabled = false`".into(),
+    let disabled = ", and disabled by `enabled = false`";
+    match fleet.get(name) {
+        None => disabled.into(),
+        Some(_) if !sink.enabled => format!("{disabled}; it stops after the write in flight"),
         Some(record) if record.wish().is_paused => {
             ", but not started: it is paused until `resume`".into()
         }

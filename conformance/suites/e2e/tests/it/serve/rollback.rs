@@ -124,7 +124,7 @@ async fn the_advice_for_a_new_key_works() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the test components"]
-async fn a_disabled_version_is_in_force_when_deploy_returns_and_after_a_failed_successor() {
+async fn a_disabled_sink_has_stopped_when_deploy_returns_and_can_be_enabled_at_once() {
     let mut fixture = Fixture::start().await;
     fixture.deploy().await;
     fixture.delivers(1).await;
@@ -132,13 +132,20 @@ async fn a_disabled_version_is_in_force_when_deploy_returns_and_after_a_failed_s
     fixture.change(&good, &format!("enabled = false\n{good}"));
     let deploy = "deploy -c changed.toml --name s0";
     fixture.run(DEPLOY, deploy).await.prints("and disabled");
-    let stops = |log: String| log.matches("disabled sink=acme/s0").count();
-    assert_eq!(stops(fixture.host.output()), 1);
+    let log = fixture.host.output();
+    assert!(log.contains("stopped sink_id=acme.s0"), "{log}");
+    let enabled = fixture.run(DEPLOY, "rollback s0").await;
+    enabled.prints("its state is `running`");
+    let log = fixture.host.output();
+    let claims = log.matches("claimed the sink sink_id=acme.s0").count();
+    assert_eq!(claims, 2, "{log}");
+    fixture.run(DEPLOY, deploy).await.prints("and disabled");
 
     fixture.change("key = ['k']", "key = ['k', 'v']");
     let says = ["error[rolled-back]", "the previous version was restored"];
     fixture.run(DEPLOY, deploy).await.assert(1, &says);
-    assert_eq!(stops(fixture.host.output()), 2);
+    let log = fixture.host.output();
+    assert_eq!(log.matches("disabled sink=acme/s0").count(), 3, "{log}");
     fixture.deploy().await;
     fixture.delivers(2).await;
 }
