@@ -191,13 +191,7 @@ impl Deployer {
         }
         files.write(Some(proposal.text().to_owned())).await?;
         self.directory.reload.notify_one();
-        let result = if sink.enabled {
-            outcome::started(&self.fleet, name, &sink).await
-        } else {
-            outcome::stopped(&self.fleet, name, &self.directory.reload).await;
-            Ok(())
-        };
-        let Err(cause) = result else {
+        let Err(cause) = outcome::started(&self.fleet, name, &sink).await else {
             return Ok((outcome::describe(&self.fleet, name, &sink), warnings));
         };
         // A removed sink of this name has left state, and `resnapshot` needs a sink to act on.

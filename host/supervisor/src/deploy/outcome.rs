@@ -71,6 +71,9 @@ pub(super) fn response(error: &Failure, name: &Name) -> ActionError {
 /// Succeeds at the first commit of `sink`, or if it has claimed its checkpoint and had no error by the
 /// deadline, as in a large snapshot.
 pub(super) async fn started(fleet: &Fleet, name: &Name, sink: &TenantSink) -> Result<(), Failure> {
+    if !sink.enabled {
+        return Ok(());
+    }
     // A target that hangs is an error only once a request has timed out.
     let patience = PROBATION.saturating_add(sink.config.limits.http_timeout.min(5 * PROBATION));
     let deadline = Instant::now() + patience;
@@ -129,12 +132,10 @@ pub(super) async fn replaced(fleet: &Fleet, versions: &Versions, name: &Name, si
     }
 }
 
-/// What a sink does after [`started`] or [`stopped`], as the end of a sentence.
+/// What a sink does after [`started`] has succeeded, as the end of a sentence.
 pub(super) fn describe(fleet: &Fleet, name: &Name, sink: &TenantSink) -> String {
-    let disabled = ", and disabled by `enabled = false`";
-    match fleet.get(name) {
-        None => disabled.into(),
-        Some(_) if !sink.enabled => format!("{disabled}; it stops after the write in flight"),
+    match fleet.get(name).filter(|_| sink.enabled) {
+        None => ", and disabled by `enabled = false`".into(),
         Some(record) if record.wish().is_paused => {
             ", but not started: it is paused until `resume`".into()
         }

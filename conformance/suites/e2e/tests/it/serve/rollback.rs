@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use e2e::PATIENCE;
+use e2e::{Host, PATIENCE};
 
 use super::fixture::{DEPLOY, Fixture, Prints, RECOVERY};
 
@@ -124,7 +124,7 @@ async fn the_advice_for_a_new_key_works() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the test components"]
-async fn a_disabled_sink_has_stopped_when_deploy_returns_and_can_be_enabled_at_once() {
+async fn a_sink_is_disabled_again_when_a_failed_deploy_returns() {
     let mut fixture = Fixture::start().await;
     fixture.deploy().await;
     fixture.delivers(1).await;
@@ -132,20 +132,14 @@ async fn a_disabled_sink_has_stopped_when_deploy_returns_and_can_be_enabled_at_o
     fixture.change(&good, &format!("enabled = false\n{good}"));
     let deploy = "deploy -c changed.toml --name s0";
     fixture.run(DEPLOY, deploy).await.prints("and disabled");
-    let log = fixture.host.output();
-    assert!(log.contains("stopped sink_id=acme.s0"), "{log}");
-    let enabled = fixture.run(DEPLOY, "rollback s0").await;
-    enabled.prints("its state is `running`");
-    let log = fixture.host.output();
-    let claims = log.matches("claimed the sink sink_id=acme.s0").count();
-    assert_eq!(claims, 2, "{log}");
-    fixture.run(DEPLOY, deploy).await.prints("and disabled");
+    let has_stopped = async |host: &Host| host.output().contains("stopped sink_id=acme.s0");
+    fixture.host.until("the sink's stop", has_stopped).await;
 
     fixture.change("key = ['k']", "key = ['k', 'v']");
     let says = ["error[rolled-back]", "the previous version was restored"];
     fixture.run(DEPLOY, deploy).await.assert(1, &says);
     let log = fixture.host.output();
-    assert_eq!(log.matches("disabled sink=acme/s0").count(), 3, "{log}");
+    assert_eq!(log.matches("disabled sink=acme/s0").count(), 2, "{log}");
     fixture.deploy().await;
     fixture.delivers(2).await;
 }
