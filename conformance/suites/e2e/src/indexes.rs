@@ -30,6 +30,8 @@ pub struct Quirks {
     pub throttles_writes: Option<u64>,
     /// The key column, whose strings are stored in lowercase and whose numbers without their sign.
     pub normalizes: Option<&'static str>,
+    /// A column by which a put finds and replaces another document, whose id then leads to the new one.
+    pub merges_by: Option<&'static str>,
     /// Whether deleting a document with a [`NOTE`] gets a 409.
     pub protects_notes: bool,
     /// A put with a larger document gets a 413.
@@ -49,7 +51,7 @@ pub struct State {
     writes: u64,
     /// The contents before each write that listings do not show yet.
     history: VecDeque<(Instant, Contents)>,
-    /// The ids under which documents with normalised keys are stored.
+    /// The ids under which merged documents and those with normalised keys are stored.
     aliases: BTreeMap<String, String>,
 }
 
@@ -167,6 +169,12 @@ impl State {
                         *key = normalized(key);
                         self.aliases
                             .insert(std::mem::replace(&mut id, id_of(key)), id_of(key));
+                    }
+                    if let Some(column) = self.quirks.merges_by {
+                        let merged =
+                            documents.extract_if(.., |_, old| old[column] == document[column]);
+                        self.aliases
+                            .extend(merged.map(|(old, _)| (old, id.clone())));
                     }
                     if let Some(note) = documents.get(&id).and_then(|old| old.get(NOTE)) {
                         document[NOTE] = note.clone();

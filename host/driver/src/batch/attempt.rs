@@ -81,6 +81,7 @@ pub(super) struct Attempt {
     pulled: Option<PulledChunks>,
     /// The hashes of the folded keys of the batch's puts, with their views, once they were needed.
     put_keys: OnceLock<HashSet<(u64, u32)>>,
+    late_delete_warning: OnceLock<()>,
 }
 
 impl BatchReader {
@@ -240,6 +241,27 @@ impl BatchReader {
     pub(crate) fn is_put_elsewhere(&self, chunk: &Chunk, row: usize) -> bool {
         let mut others = (0..self.views.len() as u32).filter(|view| *view != chunk.view);
         others.any(|view| self.is_put_in(view, chunk, row)) && !self.is_respelled(chunk, row)
+    }
+
+    /// Warns, once in an attempt, if `chunks` have a delete and the batch has a put. Only the target
+    /// knows whether that put has taken over the deleted key's record.
+    pub(crate) fn warn_of_late_delete(&self, chunks: &[Arc<Chunk>]) {
+        let has = |chunk: &Chunk, op| (0..chunk.rows()).any(|row| chunk.op(row) == op);
+        let has_put = |Placed { part, .. }: &Placed| {
+            part.is_streamed() || load(part, &self.prepare.spill).is_ok_and(|it| has(&it, Op::Put))
+        };
+        if chunks.iter().any(|chunk| has(chunk, Op::Delete)) {
+            self.attempt.late_delete_warning.get_or_init(|| {
+                let mut parts = self.attempt.whole.as_ref().unwrap_or(&self.parts).iter();
+                if parts.any(has_put) {
+                    tracing::warn!(
+                        "a refused delete is sent again after the batch's puts; if the target merges \
+                         records with different keys, as by a second column, that can remove a \
+                         current one, so run `verify --repair` or `resnapshot`"
+                    );
+                }
+            });
+        }
     }
 
     /// Whether a row is a delete, and the batch puts its folded key in `view`.

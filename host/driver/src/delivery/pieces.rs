@@ -157,6 +157,9 @@ impl<S: Sink> Delivery<'_, S> {
             if chunks.is_empty() {
                 break;
             }
+            if visible.end > first_late {
+                batch.warn_of_late_delete(&chunks);
+            }
             let rows = Rows {
                 chunks,
                 positions: batch.origins(visible.clone()),
@@ -202,6 +205,9 @@ impl<S: Sink> Delivery<'_, S> {
                 positions: next.iter().map(position).collect(),
                 is_retry: true,
             };
+            if !precedes_puts {
+                batch.warn_of_late_delete(&rows.chunks);
+            }
             let count = next.len();
             if self.send_piece(batch, rows).await? {
                 round.drain(..count);

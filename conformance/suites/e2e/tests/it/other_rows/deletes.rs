@@ -294,3 +294,58 @@ async fn without_keep_a_late_delete_of_a_moved_row_warns_once_and_its_advice_res
     fixture.run(&shared).await.assert(0, &[]);
     assert_eq!(fixture.keys("main"), "a b d");
 }
+
+const LATE_DELETE: &str = "a refused delete is sent again after the batch's puts";
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
+async fn a_late_delete_warns_once_and_its_advice_restores_a_merged_record() {
+    for (mode, advice, is_restarted) in [
+        ("keep", "verify --repair", false),
+        ("keep", "resnapshot", true),
+        ("replace", "verify --repair", true),
+        ("replace", "resnapshot", false),
+    ] {
+        let fixture = Fixture::new(Quirks {
+            merges_by: Some("v"),
+            ..Quirks::default()
+        })
+        .await;
+        let run = format!("run --once --other-rows {mode} --set verify.on_start=false");
+        fixture.run(&run).await.assert(0, &[]);
+        fixture.sql("DELETE FROM t WHERE k = 'a'").await;
+        if is_restarted {
+            // The ledger remembers the conflict, so the next run sends the put first.
+            fixture.fail_writes(1, 409, None);
+            fixture.run(&run).await.assert(1, &["409"]);
+        } else {
+            fixture.fail_writes(1, 409, None);
+        }
+        fixture.sql("INSERT INTO t VALUES ('c', 'one')").await;
+        let late = fixture.run(&run).await.assert_clean();
+        assert_eq!(late.matches(LATE_DELETE).count(), 1, "{mode}: {late}");
+        assert_eq!(fixture.keys("main"), "b", "{mode}: {late}");
+
+        fixture.tick().await;
+        fixture.run(&run).await.assert(0, &[]);
+        let advice = format!("{advice} --yes --other-rows {mode}");
+        fixture.run(&advice).await.assert(0, &[]);
+        fixture.run(&run).await.assert(0, &[]);
+        assert_eq!(fixture.keys("main"), "b c", "{advice}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
+async fn a_retried_put_or_a_batch_of_deletes_gets_no_warning_of_a_late_delete() {
+    let fixture = Fixture::new(Quirks::default()).await;
+    fixture.run(KEEP).await.assert_clean();
+    for (change, keys) in [("UPDATE t SET v = 'new'", "a b"), ("DELETE FROM t", "")] {
+        fixture.sql(change).await;
+        fixture.fail_writes(1, 409, None);
+        let retried = fixture.run(KEEP).await;
+        retried.assert(0, &[]);
+        assert!(!retried.says(LATE_DELETE), "{}", retried.output);
+        assert_eq!(fixture.keys("main"), keys);
+    }
+}
