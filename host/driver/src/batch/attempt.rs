@@ -243,7 +243,7 @@ impl BatchReader {
         others.any(|view| self.is_put_in(view, chunk, row)) && !self.is_respelled(chunk, row)
     }
 
-    /// Warns, once in an attempt, if `chunks` have a delete and the batch has a put. Only the target
+    /// Warns, once in an attempt, if `chunks` have a delete that may follow a put. Only the target
     /// knows whether that put has taken over the deleted key's record.
     pub(crate) fn warn_of_late_delete(&self, chunks: &[Arc<Chunk>]) {
         let has = |chunk: &Chunk, op| (0..chunk.rows()).any(|row| chunk.op(row) == op);
@@ -253,11 +253,13 @@ impl BatchReader {
         if chunks.iter().any(|chunk| has(chunk, Op::Delete)) {
             self.attempt.late_delete_warning.get_or_init(|| {
                 let mut parts = self.attempt.whole.as_ref().unwrap_or(&self.parts).iter();
-                if parts.any(has_put) {
+                // A resync omits the puts that an earlier worker has delivered since the refusal.
+                let is_inherited = self.prepare.settled().late > 0;
+                if is_inherited || parts.any(has_put) {
                     tracing::warn!(
-                        "a refused delete is sent again after the batch's puts; if the target merges \
-                         records with different keys, as by a second column, that can remove a \
-                         current one, so run `verify --repair` or `resnapshot`"
+                        "a refused delete is sent again out of order; if the target merges records \
+                         with different keys, as by a second column, that can remove a current one, \
+                         so run `verify --repair` or `resnapshot`"
                     );
                 }
             });

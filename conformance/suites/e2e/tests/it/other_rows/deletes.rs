@@ -295,7 +295,7 @@ async fn without_keep_a_late_delete_of_a_moved_row_warns_once_and_its_advice_res
     assert_eq!(fixture.keys("main"), "a b d");
 }
 
-const LATE_DELETE: &str = "a refused delete is sent again after the batch's puts";
+const LATE_DELETE: &str = "a refused delete is sent again out of order";
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the test components"]
@@ -314,12 +314,10 @@ async fn a_late_delete_warns_once_and_its_advice_restores_a_merged_record() {
         let run = format!("run --once --other-rows {mode} --set verify.on_start=false");
         fixture.run(&run).await.assert(0, &[]);
         fixture.sql("DELETE FROM t WHERE k = 'a'").await;
+        fixture.fail_writes(1, 409, None);
         if is_restarted {
             // The ledger remembers the conflict, so the next run sends the put first.
-            fixture.fail_writes(1, 409, None);
             fixture.run(&run).await.assert(1, &["409"]);
-        } else {
-            fixture.fail_writes(1, 409, None);
         }
         fixture.sql("INSERT INTO t VALUES ('c', 'one')").await;
         let late = fixture.run(&run).await.assert_clean();
@@ -348,4 +346,29 @@ async fn a_retried_put_or_a_batch_of_deletes_gets_no_warning_of_a_late_delete() 
         assert!(!retried.says(LATE_DELETE), "{}", retried.output);
         assert_eq!(fixture.keys("main"), keys);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
+async fn a_late_delete_warns_in_a_resync_that_omits_the_put_before_a_crash() {
+    let fixture = Fixture::new(Quirks {
+        merges_by: Some("v"),
+        ..Quirks::default()
+    })
+    .await;
+    fixture.configure(&["t", "u"]);
+    fixture.sql("INSERT INTO u VALUES ('d', 'other')").await;
+    let run = "run --once --set verify.on_start=false";
+    fixture.run(run).await.assert(0, &[]);
+    fixture.sql("UPDATE t SET k = 'c' WHERE k = 'a'").await;
+    fixture.sql("DELETE FROM u").await;
+    fixture.fail_writes(1, 409, None);
+    // The crash hits the other view's delete, after the put has been confirmed.
+    fixture.hold_write_after(1);
+    fixture.kill_at_held_write(run).await;
+    assert_eq!(fixture.keys("main"), "b c");
+
+    fixture.lose_history().await;
+    fixture.run(run).await.assert(0, &[LATE_DELETE]);
+    assert_eq!(fixture.keys("main"), "b");
 }
