@@ -24,6 +24,7 @@ use mz_sink_protocol::release::CHUNK_BYTES;
 use mz_sink_protocol::session::{SessionError, Write};
 use tokio::sync::oneshot;
 use tracing::Instrument as _;
+use tracing::field::DisplayValue;
 
 use crate::batch::{Prepare, lost};
 use crate::dead_letter::OpenLetters;
@@ -49,6 +50,8 @@ pub(crate) enum RowOrigin<'a> {
 /// One attempt at a write.
 pub(crate) struct Delivery<'a, S> {
     pub(crate) sink: &'a mut S,
+    /// The field that puts a line into the sink's own log.
+    pub(crate) sink_id: Option<DisplayValue<&'a str>>,
     pub(crate) ledger: Option<&'a mut Ledger>,
     /// Whether this writer or a successor may keep a ledger.
     pub(crate) may_meet_ledger: bool,

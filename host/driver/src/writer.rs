@@ -345,6 +345,7 @@ impl<'a, S: Sink> Writer<'a, S> {
             // that ledger wrong.
             may_meet_ledger: self.ledger.is_some() || self.state.is_some(),
             sink: &mut *self.sink,
+            sink_id: (self.identity.as_ref()).map(|identity| display(&*identity.stamp.sink_id)),
             ledger: self.ledger.as_mut(),
             origin,
             write,

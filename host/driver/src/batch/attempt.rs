@@ -245,7 +245,7 @@ impl BatchReader {
 
     /// Warns, once in an attempt, if `chunks` have a delete that may follow a put. Only the target
     /// knows whether that put has taken over the deleted key's record.
-    pub(crate) fn warn_of_late_delete(&self, chunks: &[Arc<Chunk>]) {
+    pub(crate) fn warn_of_late_delete(&self, chunks: &[Arc<Chunk>], sink_id: &dyn tracing::Value) {
         let has = |chunk: &Chunk, op| (0..chunk.rows()).any(|row| chunk.op(row) == op);
         let has_put = |Placed { part, .. }: &Placed| {
             part.is_streamed() || load(part, &self.prepare.spill).is_ok_and(|it| has(&it, Op::Put))
@@ -257,6 +257,7 @@ impl BatchReader {
                 let is_inherited = self.prepare.settled().late > 0;
                 if is_inherited || parts.any(has_put) {
                     tracing::warn!(
+                        sink_id,
                         "a refused delete is sent again out of order; if the target merges records \
                          with different keys, as by a second column, that can remove a current one, \
                          so run `verify --repair` or `resnapshot`"

@@ -233,6 +233,7 @@ impl<S: Sink> Delivery<'_, S> {
                 "sending no delete for keys that this sink has no record of putting"
             ),
             None => tracing::warn!(
+                sink_id = self.sink_id,
                 rows,
                 "possible leftovers: the ledger is missing or outdated, so nothing proves that this \
                  sink wrote the rows that have left the view; they get no deletes, so remove them in \

@@ -63,7 +63,11 @@ impl<S: Sink> Delivery<'_, S> {
             ledger.record_allowance(prepare);
         }
         if let Some(code) = temporary_failure(&sent).filter(|_| has_sent_required) {
-            tracing::info!(code, "not every dead letter was tried again");
+            tracing::info!(
+                sink_id = self.sink_id,
+                code,
+                "not every dead letter was tried again"
+            );
             prepare.piece_size().failed();
             sent = Ok(());
         }
@@ -158,7 +162,7 @@ impl<S: Sink> Delivery<'_, S> {
                 break;
             }
             if visible.end > first_late {
-                batch.warn_of_late_delete(&chunks);
+                batch.warn_of_late_delete(&chunks, &self.sink_id);
             }
             let rows = Rows {
                 chunks,
@@ -206,7 +210,7 @@ impl<S: Sink> Delivery<'_, S> {
                 is_retry: true,
             };
             if !precedes_puts {
-                batch.warn_of_late_delete(&rows.chunks);
+                batch.warn_of_late_delete(&rows.chunks, &self.sink_id);
             }
             let count = next.len();
             if self.send_piece(batch, rows).await? {
@@ -302,7 +306,10 @@ impl<S: Sink> Delivery<'_, S> {
                 if count > 1 {
                     return Ok(false);
                 } else if prepare.settled().retries.is_empty() && !rows.is_retry {
-                    tracing::info!("a row has met a conflict, and is tried again after the others");
+                    tracing::info!(
+                        sink_id = self.sink_id,
+                        "a row has met a conflict, and is tried again after the others"
+                    );
                 }
                 let refusal = |_| Some(Some(Refusal::Failed(error.clone())));
                 self.record(batch, &rows, false, refusal);
@@ -358,6 +365,7 @@ impl<S: Sink> Delivery<'_, S> {
                         && !(settled.retries.rows()).any(|row| batch.is_put_elsewhere(row, 0))
                     {
                         tracing::warn!(
+                            sink_id = self.sink_id,
                             "a refused delete is tried again after another view's put of the same \
                              key; if both views write to one collection, it removes that record, so \
                              stop the sink, set `target.other_rows = \"keep\"`, and run `resnapshot`"

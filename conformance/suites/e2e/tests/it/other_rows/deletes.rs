@@ -276,7 +276,7 @@ async fn without_keep_a_late_delete_of_a_moved_row_warns_once_and_its_advice_res
     fixture.sql("INSERT INTO u VALUES ('d', 'new')").await;
     fixture.fail_writes(1, 409, None);
     let unrelated = fixture.run(run).await;
-    unrelated.assert(0, &["met a conflict"]);
+    unrelated.assert(0, &["met a conflict", "after the others sink_id=s"]);
     assert!(!unrelated.says(WARNING), "{}", unrelated.output);
 
     fixture.sql("DELETE FROM t").await;
@@ -285,7 +285,7 @@ async fn without_keep_a_late_delete_of_a_moved_row_warns_once_and_its_advice_res
         .await;
     fixture.fail_writes(2, 409, None);
     let moved = fixture.run(run).await;
-    moved.assert(0, &["resnapshot"]);
+    moved.assert(0, &["and run `resnapshot` sink_id=s"]);
     assert_eq!(moved.output.matches(WARNING).count(), 1, "{}", moved.output);
 
     let resnapshot = fixture.run("resnapshot --yes --other-rows keep").await;
@@ -322,6 +322,7 @@ async fn a_late_delete_warns_once_and_its_advice_restores_a_merged_record() {
         fixture.sql("INSERT INTO t VALUES ('c', 'one')").await;
         let late = fixture.run(&run).await.assert_clean();
         assert_eq!(late.matches(LATE_DELETE).count(), 1, "{mode}: {late}");
+        assert!(late.contains("`resnapshot` sink_id=s\n"), "{late}");
         assert_eq!(fixture.keys("main"), "b", "{mode}: {late}");
 
         fixture.tick().await;
