@@ -97,13 +97,13 @@ impl Crash {
     async fn kill_at(&self, stage: Stage, to: To, requests: u64, is_applied: bool) {
         let (world, table) = (&self.world, &self.table);
         let mut host = None;
+        // The deletion can follow the switch at once, so its fault must be set before the swap.
+        let is_deletion = stage == Stage::Housekeeping && matches!(to, To::Views);
         if stage != Stage::Start {
             let mut first = world.host_with(&self.config).unwrap();
             world.caught_up(table, &mut first).await.unwrap();
-            if stage == Stage::Housekeeping {
-                let former = world.target.committed().await.unwrap().unwrap();
-                self.swap();
-                self.is_not(&former.namespace).await;
+            if stage == Stage::Housekeeping && !is_deletion {
+                self.switch().await;
             }
             match stage {
                 Stage::Restart => drop(first.kill_9().unwrap()),
@@ -118,6 +118,7 @@ impl Crash {
         };
         let rule = |skip, times, fault| FaultRule {
             matches: Match {
+                method: is_deletion.then(|| "DELETE".into()),
                 path_prefix: Some(prefix.into()),
                 ..Match::default()
             },
@@ -150,6 +151,7 @@ impl Crash {
                 world.sql(&changes).await.unwrap();
             }
             Stage::NewSnapshot => self.swap(),
+            Stage::Housekeeping if is_deletion => self.switch().await,
             Stage::Housekeeping => {}
         }
         let mut host = host.unwrap();
@@ -161,8 +163,11 @@ impl Crash {
         world.turbopuffer.clear_faults();
     }
 
-    /// Waits until readers are switched to another namespace.
-    async fn is_not(&self, former: &str) {
+    /// Swaps the table, and waits until readers are switched to another namespace.
+    async fn switch(&self) {
+        let committed = self.world.target.committed().await.unwrap();
+        let former = committed.unwrap().namespace;
+        self.swap();
         let is_switched = async || {
             self.world
                 .target
