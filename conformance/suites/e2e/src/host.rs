@@ -330,6 +330,19 @@ impl Host {
         self.ended()
     }
 
+    /// As [`Self::end`], for a command that prints its results one by one.
+    ///
+    /// # Errors
+    /// Returns an error if the process neither ends nor prints a result within `patience`.
+    pub async fn end_unless_stalled(mut self, patience: Duration) -> anyhow::Result<Ended> {
+        let mut wait = Wait::new("a result or the end of the process").within(patience);
+        while self.runs()? {
+            wait.record_progress(self.stdout.metadata()?.len());
+            wait.pending_on(&mut self, ()).await?;
+        }
+        self.ended()
+    }
+
     fn ended(mut self) -> anyhow::Result<Ended> {
         let code = self.child.wait()?.code();
         Ok(Ended::new(code, read(&self.stdout), read(&self.stderr)))

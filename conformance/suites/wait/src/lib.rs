@@ -44,6 +44,7 @@ pub struct Wait {
     limit: Duration,
     started: Instant,
     last_poll: Instant,
+    progress: u64,
     has_process_ended: bool,
 }
 
@@ -56,6 +57,7 @@ impl Wait {
             limit: PATIENCE,
             started: now,
             last_poll: now,
+            progress: 0,
             has_process_ended: false,
         }
     }
@@ -64,6 +66,15 @@ impl Wait {
     #[must_use]
     pub fn within(self, limit: Duration) -> Self {
         Self { limit, ..self }
+    }
+
+    /// Restarts the deadline if `progress` has grown. The count must stop growing in a hang, so a
+    /// log that reports retries does not qualify.
+    pub fn record_progress(&mut self, progress: u64) {
+        if progress > self.progress {
+            self.progress = progress;
+            self.started = self.last_poll;
+        }
     }
 
     /// Pauses until the next poll. `observed` is what the last poll found instead, or `()`.
@@ -154,6 +165,21 @@ mod tests {
         };
         let expected = "180s passed while waiting for a commit\nlast observed: Some(7)";
         assert_eq!(report, expected);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_deadline_counts_from_the_last_progress() {
+        let mut wait = Wait::new("a commit");
+        for progress in 1..=3 {
+            sleep(PATIENCE * 2 / 3).await;
+            wait.record_progress(progress);
+            assert!(wait.pending(()).await.is_ok());
+        }
+        sleep(PATIENCE).await;
+        // The poll that begins after the deadline is the last one.
+        assert!(wait.pending(()).await.is_ok());
+        wait.record_progress(3);
+        assert!(wait.pending(()).await.is_err());
     }
 
     #[tokio::test(start_paused = true)]

@@ -15,7 +15,8 @@ use std::time::Duration;
 use e2e::{Ended, Host, guest};
 use serde_json::Value;
 
-/// Only detects a hang. One run of the kit can need 100 s of CPU time, and the machine may be busy.
+/// The longest wait for a result, which only detects a hang. With `--json`, the whole run has one
+/// result, and the machine may be busy.
 const LIMIT: Duration = Duration::from_secs(1200);
 
 /// The configuration of a sink for the key-value store.
@@ -88,7 +89,7 @@ impl Kit {
             .chain(rest)
             .collect();
         let host = Host::start_with(&all, self.folder.path()).unwrap();
-        host.end(LIMIT).await.unwrap()
+        host.end_unless_stalled(LIMIT).await.unwrap()
     }
 
     /// The same with `--json`: the tests with a finding.
