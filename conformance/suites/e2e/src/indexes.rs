@@ -2,7 +2,7 @@
 //!
 //! A request has the path `/ANY/ACCOUNT/indexes/INDEX/...`, and every task is applied at once.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -32,6 +32,8 @@ pub struct Quirks {
     pub normalizes: Option<&'static str>,
     /// A column by which a put finds and replaces another document, whose id then leads to the new one.
     pub merges_by: Option<&'static str>,
+    /// A column whose values must be unique after each put request, which otherwise gets a 409.
+    pub unique: Option<&'static str>,
     /// Whether deleting a document with a [`NOTE`] gets a 409.
     pub protects_notes: bool,
     /// A put with a larger document gets a 413.
@@ -159,6 +161,7 @@ impl State {
                 {
                     return Err(413);
                 }
+                let before = self.quirks.unique.map(|column| (column, documents.clone()));
                 for mut document in items {
                     let mut id = document["mz_id"].as_str().ok_or(400_u16)?.to_owned();
                     if let Some(key) = self
@@ -180,6 +183,13 @@ impl State {
                         document[NOTE] = note.clone();
                     }
                     documents.insert(id, document);
+                }
+                if let Some((column, before)) = before {
+                    let values = documents.values().map(|row| row[column].to_string());
+                    if BTreeSet::from_iter(values).len() < documents.len() {
+                        *documents = before;
+                        return Err(409);
+                    }
                 }
             }
             ("POST", ["documents", "delete-batch"]) => {

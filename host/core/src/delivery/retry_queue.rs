@@ -2,7 +2,8 @@
 //! create the parent that they need.
 //!
 //! The queue is sent in rounds after the other rows, for as long as a round delivers something. The
-//! rounds alternate their direction, so a chain of rows that each need the next takes only one.
+//! rounds alternate their direction, so a chain of rows that each need the next takes only one. Rows
+//! that still fail get a last try together.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -105,6 +106,16 @@ impl RetryQueue {
         }
         due.sort_by_key(|retry| retry.row.op(0) == Op::Put);
         due
+    }
+
+    /// Returns the failed rows by view, each view's deletes before its puts. They stay in the queue.
+    pub fn failed(&self) -> Vec<Retry> {
+        let mut failed = Vec::from_iter(self.rows.values().map(|(retry, _)| retry.clone()));
+        failed.retain(|retry| matches!(retry.refusal, Refusal::Failed(_)));
+        failed.sort_unstable_by_key(|Retry { row, position, .. }| {
+            (row.view, row.op(0) == Op::Put, *position)
+        });
+        failed
     }
 
     /// Removes and returns the rejected rows in their order, and the failed ones too if `all`.

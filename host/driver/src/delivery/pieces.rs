@@ -29,6 +29,17 @@ struct Rows {
     is_retry: bool,
 }
 
+impl Rows {
+    fn of(retries: &[Retry]) -> Self {
+        let position = |retry: &Retry| retry.position..retry.position + 1;
+        Self {
+            chunks: retries.iter().map(|retry| retry.row.clone()).collect(),
+            positions: retries.iter().map(position).collect(),
+            is_retry: true,
+        }
+    }
+}
+
 impl<S: Sink> Delivery<'_, S> {
     /// Sends all rows of `batch`, and leaves the checkpoint as it is.
     pub(super) async fn send_pieces(&mut self, batch: &mut BatchReader) -> Result<(), Error> {
@@ -59,15 +70,21 @@ impl<S: Sink> Delivery<'_, S> {
         if has_sent_required {
             sent = self.send_rows(batch, u64::MAX).await;
         }
+        let has_sent_all = sent.is_ok();
+        if has_sent_all {
+            sent = self.retry_together(batch).await;
+        }
         if let Some(ledger) = self.piece_ledger().filter(|_| sent.is_err()) {
             ledger.record_allowance(prepare);
         }
         if let Some(code) = temporary_failure(&sent).filter(|_| has_sent_required) {
-            tracing::info!(
-                sink_id = self.sink_id,
-                code,
-                "not every dead letter was tried again"
-            );
+            if !has_sent_all {
+                tracing::info!(
+                    sink_id = self.sink_id,
+                    code,
+                    "not every dead letter was tried again"
+                );
+            }
             prepare.piece_size().failed();
             sent = Ok(());
         }
@@ -203,12 +220,7 @@ impl<S: Sink> Delivery<'_, S> {
             };
             let max_rows = prepare.piece_size().begin(prepare.traffic());
             let next = &next[..next.len().min(max_rows as usize)];
-            let position = |retry: &Retry| retry.position..retry.position + 1;
-            let rows = Rows {
-                chunks: next.iter().map(|retry| retry.row.clone()).collect(),
-                positions: next.iter().map(position).collect(),
-                is_retry: true,
-            };
+            let rows = Rows::of(next);
             if !precedes_puts {
                 batch.warn_of_late_delete(&rows.chunks, &self.sink_id);
             }
@@ -217,6 +229,36 @@ impl<S: Sink> Delivery<'_, S> {
                 round.drain(..count);
             }
         }
+    }
+
+    /// Sends the rows that are about to fail the write in one piece. A target with atomic requests
+    /// accepts rows that need each other, as in an exchange of unique values, only that way.
+    async fn retry_together(&mut self, batch: &BatchReader) -> Result<(), Error> {
+        let (prepare, views) = (self.prepare, &self.write.views);
+        let mut failed = prepare.settled().retries.failed();
+        // A row with a dead letter fails no write, and its conflict must not fail this piece.
+        let first_optional = batch.whole_rows() - prepare.settled().optional;
+        failed.retain(|retry| retry.position < first_optional);
+        failed.retain(|Retry { row, .. }| !batch.is_respelled(row, 0) && !batch.is_moved(row, 0));
+        if let Some(ledger) = self.piece_ledger().filter(|_| prepare.mode.shares_target()) {
+            // A failed piece leaves its keys in doubt, so omit those that are known not to be the sink's.
+            for retry in std::mem::take(&mut failed) {
+                let view = &views[retry.row.view as usize];
+                let records = ledger.records(view, &[(&retry.row, 0)]).await?;
+                if (records.iter()).all(|(_, record)| record.entries.may_be_present()) {
+                    failed.push(retry);
+                }
+            }
+        }
+        if failed.len() > 1 {
+            let rows = Rows::of(&failed);
+            batch.warn_of_late_delete(&rows.chunks, &self.sink_id);
+            prepare.piece_size().begin(prepare.traffic());
+            if self.send_piece(batch, rows).await? {
+                self.retry(batch, false).await?;
+            }
+        }
+        Ok(())
     }
 
     /// Writes the dead letters of the queued rows. If `is_final`, a row with a conflict fails the write.

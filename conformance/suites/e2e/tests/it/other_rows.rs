@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "only tests use it")]
 
 mod deletes;
+mod exchanges;
 mod quotas;
 mod repairs;
 

@@ -93,6 +93,22 @@ async fn a_lasting_conflict_stops_the_sink_after_the_other_rows() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn lasting_conflicts_of_single_rows_leave_no_key_of_a_shared_target_in_doubt() {
+    let sink = Deployment::new(SHARED);
+    sink.catch_up().await;
+    let foreign = Rows::from([(0, "Ann".into())]);
+    sink.service().rows = foreign.clone();
+    sink.service().has_unique_values = true;
+    sink.commit([put(1, "Ann"), put(2, "Ann")]);
+    let error = sink.try_run(PLENTY, Stop::Quota).await.unwrap_err();
+    assert!(error.contains("http-409"), "{error}");
+    sink.commit([(1, None), (2, None)]);
+    sink.catch_up().await;
+    assert!(sink.letters().is_empty());
+    assert_eq!(sink.service().rows, foreign);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_queued_change_never_overwrites_a_later_one() {
     let mut sink = Deployment::new(EXCLUSIVE);
     sink.is_netted = false;
