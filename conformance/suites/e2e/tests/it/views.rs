@@ -141,6 +141,41 @@ async fn a_view_whose_history_is_gone_is_read_anew_while_the_others_resume() {
 }
 
 #[tokio::test]
+async fn more_views_than_retries_recover_from_lost_history() {
+    for policy in ["resnapshot", "skip-to-now"] {
+        let (world, control) = World::controlled().await.unwrap();
+        let tables: [Table; 5] = tables(&world).await;
+        let all = tables.each_ref();
+        let source = format!("[source]\non_history_loss = \"{policy}\"\n");
+        let config = edited(&world.config_of(&all).unwrap(), "[source]\n", &source);
+        let config = edited(&config, "attempts = 10", "attempts = 2");
+        let mut host = world.host_with(&config).unwrap();
+        world.all_caught_up(&all, &mut host).await.unwrap();
+        host.kill_9().unwrap();
+        for Table { name, .. } in all {
+            let insert = format!("INSERT INTO {name} VALUES (1, 'a')");
+            world.sql(&[&insert]).await.unwrap();
+        }
+        let now = world.now(all[0]).await.unwrap();
+        for lost in &all[1..] {
+            control.compact(&lost.name, now).unwrap();
+        }
+        let mut host = world.host_with(&config).unwrap();
+        let after = world.committed(now, &mut host).await.unwrap();
+        for (index, table) in all.into_iter().enumerate() {
+            let namespace = &after.namespaces[&table.name];
+            let documents = world.target.documents(namespace, false).await.unwrap();
+            let is_skipped = policy == "skip-to-now" && index > 0;
+            assert_eq!(
+                documents.len(),
+                usize::from(!is_skipped),
+                "{policy}, {index}"
+            );
+        }
+    }
+}
+
+#[tokio::test]
 async fn one_lost_connection_ends_the_streams_of_all_and_all_resume_at_the_cut() {
     let (world, control) = World::controlled().await.unwrap();
     let tables: [Table; 2] = tables(&world).await;

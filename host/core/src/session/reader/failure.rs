@@ -143,15 +143,24 @@ impl Reader {
     fn history_lost(&mut self, view: usize, cx: &mut Context) -> bool {
         // Before the first batch, only the snapshot's timestamp can have expired, and the retry
         // picks a new timestamp.
-        if self.backlog.lower.is_none() {
+        let Some(from) = self.backlog.lower else {
             return true;
-        }
+        };
         let recovery = self.after_history_loss(view);
         if recovery == Recovery::Stop {
             return false;
         }
+        // An attempt reveals the loss of only one view, so many views would use up the retries.
+        if self.expired.record_loss(view, from) {
+            self.retries.budget.reset();
+        }
         let (is_new, policy) = if recovery == Recovery::Skip {
-            (self.expired.skips.insert(view), OnHistoryLoss::SkipToNow)
+            let is_new = self.expired.skips.insert(view);
+            // The failed attempt has consumed the skips of the other views.
+            let mut lost = self.expired.lost_at(from);
+            lost.retain(|view| self.after_history_loss(*view) == Recovery::Skip);
+            self.expired.skips.extend(lost);
+            (is_new, OnHistoryLoss::SkipToNow)
         } else {
             let is_new = self.expire(view, GapCause::HistoryLost, recovery);
             (is_new, OnHistoryLoss::Resnapshot)

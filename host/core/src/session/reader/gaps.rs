@@ -30,6 +30,8 @@ pub(in crate::session) struct Expired {
     /// The views that skip their lost history and continue from the current time. An entry has no
     /// effect if the view is also read in full.
     pub(super) skips: BTreeSet<usize>,
+    /// The views whose history has been found lost, each with the frontier that it no longer reaches.
+    losses: BTreeMap<usize, Frontier>,
     /// The newest timestamp in the ledger, or `None` if the ledger is not valid.
     pub(in crate::session) recorded_until: Option<Timestamp>,
     /// The first snapshot timestamp that this worker held after claiming the sink. Without a
@@ -64,6 +66,17 @@ impl Expired {
 
     pub(in crate::session) fn has_skips(&self) -> bool {
         self.skips.iter().any(|view| !self.contains(*view))
+    }
+
+    /// Records that the history of `view` does not reach `from`. Returns true if that was not known.
+    pub(super) fn record_loss(&mut self, view: usize, from: Frontier) -> bool {
+        self.losses.insert(view, from) != Some(from)
+    }
+
+    /// Returns the views whose history is known not to reach `from`.
+    pub(super) fn lost_at(&self, from: Frontier) -> Vec<usize> {
+        let lost = self.losses.iter().filter(|(_, at)| **at == from);
+        lost.map(|(view, _)| *view).collect()
     }
 
     pub(in crate::session) fn add_snapshot(&mut self, view: usize) {
