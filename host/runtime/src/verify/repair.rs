@@ -12,7 +12,7 @@ use mz_sink_driver::{
 use mz_sink_message::{Message, short_command};
 use mz_sink_protocol::dead_letter::Entry;
 use mz_sink_replay::read::ReplayOptions;
-use mz_sink_replay::{Replayed, wrong_row};
+use mz_sink_replay::{Replayed, Stays, wrong_row};
 
 use super::{VerifyRequest, compare_settled, failure, keeps_duplicated_keys};
 use crate::dead_letters::WorkerDeadLetters;
@@ -80,7 +80,12 @@ pub async fn repair(
                 compare_settled(deployment, &request, &progress, has_no_missing_rows).await?;
             if !has_no_missing_rows(&later) {
                 deletes.clear();
-                withheld = Some(Unrepaired::NotListed);
+                let must_wait = repaired.left.contains_key(&Stays::JustChanged.to_string());
+                withheld = Some(if must_wait {
+                    Unrepaired::AwaitsCommit
+                } else {
+                    Unrepaired::NotListed
+                });
             }
         }
     }

@@ -76,6 +76,29 @@ async fn no_repair_deletes_the_rows_of_another_view() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the test components"]
+async fn a_repair_whose_missing_row_has_just_changed_says_that_it_must_wait() {
+    let fixture = Fixture::new(Quirks::default()).await;
+    let run = format!("{REPLACE} --set verify.on_start=false");
+    fixture.run(&run).await.assert_clean();
+    // With a stopped clock, the next commit ends at the timestamp of the insert.
+    let control = fixture.world.control().unwrap();
+    control.set_clock(control.frontier("t").unwrap());
+    fixture.sql("INSERT INTO t VALUES ('c', 'three')").await;
+    fixture.run(&run).await.assert_clean();
+    fixture.remove("c");
+    fixture.add_foreign("main", "x");
+    let repair = fixture.run("verify --repair --yes").await;
+    repair.assert(1, &["must wait for the sink's next commit"]);
+    assert_eq!(fixture.keys("main"), "a b x");
+
+    fixture.sql("UPDATE t SET v = 'new' WHERE k = 'a'").await;
+    fixture.run(&run).await.assert_clean();
+    fixture.run("verify --repair --yes").await.assert(0, &[]);
+    assert_eq!(fixture.keys("main"), "a b c");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
 async fn a_record_whose_key_the_target_has_normalised_keeps_its_other_fields() {
     let fixture = Fixture::new(Quirks {
         normalizes: Some("k"),
