@@ -71,22 +71,20 @@ impl<S: Sink> Delivery<'_, S> {
             sent = self.send_rows(batch, u64::MAX).await;
         }
         let has_sent_all = sent.is_ok();
-        if has_sent_all {
-            sent = self.retry_together(batch).await;
-        }
         if let Some(ledger) = self.piece_ledger().filter(|_| sent.is_err()) {
             ledger.record_allowance(prepare);
         }
         if let Some(code) = temporary_failure(&sent).filter(|_| has_sent_required) {
-            if !has_sent_all {
-                tracing::info!(
-                    sink_id = self.sink_id,
-                    code,
-                    "not every dead letter was tried again"
-                );
-            }
+            tracing::info!(
+                sink_id = self.sink_id,
+                code,
+                "not every dead letter was tried again"
+            );
             prepare.piece_size().failed();
             sent = Ok(());
+        }
+        if has_sent_all {
+            sent = self.retry_together(batch, first_optional).await;
         }
         let ended = self.end_retries(batch, sent.is_ok());
         // A quota must not hide a conflict that no row can end.
@@ -231,34 +229,26 @@ impl<S: Sink> Delivery<'_, S> {
         }
     }
 
-    /// Sends the rows that are about to fail the write in one piece. A target with atomic requests
+    /// Sends the failed rows before the position `end` in one piece. A target with atomic requests
     /// accepts rows that need each other, as in an exchange of unique values, only that way.
-    async fn retry_together(&mut self, batch: &BatchReader) -> Result<(), Error> {
-        let (prepare, views) = (self.prepare, &self.write.views);
+    async fn retry_together(&mut self, batch: &BatchReader, end: u64) -> Result<(), Error> {
+        let prepare = self.prepare;
         let mut failed = prepare.settled().retries.failed();
-        // A row with a dead letter fails no write, and its conflict must not fail this piece.
-        let first_optional = batch.whole_rows() - prepare.settled().optional;
-        failed.retain(|retry| retry.position < first_optional);
-        failed.retain(|Retry { row, .. }| !batch.is_respelled(row, 0) && !batch.is_moved(row, 0));
-        if let Some(ledger) = self.piece_ledger().filter(|_| prepare.mode.shares_target()) {
-            // A failed piece leaves its keys in doubt, so omit those that are known not to be the sink's.
-            for retry in std::mem::take(&mut failed) {
-                let view = &views[retry.row.view as usize];
-                let records = ledger.records(view, &[(&retry.row, 0)]).await?;
-                if (records.iter()).all(|(_, record)| record.entries.may_be_present()) {
-                    failed.push(retry);
-                }
-            }
+        failed.retain(|Retry { position, row, .. }| {
+            *position < end && !batch.is_respelled(row, 0) && !batch.is_moved(row, 0)
+        });
+        if failed.len() < 2 {
+            return Ok(());
         }
-        if failed.len() > 1 {
-            let rows = Rows::of(&failed);
-            batch.warn_of_late_delete(&rows.chunks, &self.sink_id);
-            prepare.piece_size().begin(prepare.traffic());
-            if self.send_piece(batch, rows).await? {
-                self.retry(batch, false).await?;
-            }
+        let rows = Rows::of(&failed);
+        batch.warn_of_late_delete(&rows.chunks, &self.sink_id);
+        prepare.piece_size().begin(prepare.traffic());
+        match self.send_piece(batch, rows).await {
+            Ok(true) => self.retry(batch, false).await,
+            // A target may refuse so large a request, which must not hide the conflicts.
+            Ok(false) | Err(Error::Sink(SinkError::Permanent(_))) => Ok(()),
+            Err(error) => Err(error),
         }
-        Ok(())
     }
 
     /// Writes the dead letters of the queued rows. If `is_final`, a row with a conflict fails the write.

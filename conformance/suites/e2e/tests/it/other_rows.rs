@@ -114,11 +114,16 @@ component = {{ file = {component:?}, cache_dir = {:?} }}\n",
     }
 
     fn fail_writes(&self, times: u64, status: u16, retry_after_s: Option<u64>) {
+        self.fail_writes_after(0, times, status, retry_after_s);
+    }
+
+    fn fail_writes_after(&self, skip: u64, times: u64, status: u16, retry_after_s: Option<u64>) {
         self.server.add_faults([FaultRule {
             matches: Match {
                 method: Some("POST".into()),
                 ..Match::default()
             },
+            skip,
             times,
             ..FaultRule::next(Fault {
                 status: Some(status),

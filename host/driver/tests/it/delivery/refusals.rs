@@ -93,10 +93,11 @@ async fn a_lasting_conflict_stops_the_sink_after_the_other_rows() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn lasting_conflicts_of_single_rows_leave_no_key_of_a_shared_target_in_doubt() {
+async fn the_joint_try_of_lasting_conflicts_gives_no_right_to_delete() {
     let sink = Deployment::new(SHARED);
     sink.catch_up().await;
-    let foreign = Rows::from([(0, "Ann".into())]);
+    let foreign =
+        Rows::from([(0, "Ann"), (1, "Bob"), (2, "Eve")].map(|(id, name)| (id, name.into())));
     sink.service().rows = foreign.clone();
     sink.service().has_unique_values = true;
     sink.commit([put(1, "Ann"), put(2, "Ann")]);
@@ -104,7 +105,8 @@ async fn lasting_conflicts_of_single_rows_leave_no_key_of_a_shared_target_in_dou
     assert!(error.contains("http-409"), "{error}");
     sink.commit([(1, None), (2, None)]);
     sink.catch_up().await;
-    assert!(sink.letters().is_empty());
+    let categories = Vec::from_iter(sink.letters().into_iter().map(|letter| letter.category));
+    assert_eq!(categories, ["possible-leftover"; 2]);
     assert_eq!(sink.service().rows, foreign);
 }
 

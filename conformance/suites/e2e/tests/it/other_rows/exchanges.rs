@@ -66,6 +66,32 @@ async fn an_exchange_in_doubt_after_a_crash_is_undone_by_a_resync() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the test components"]
+async fn new_keys_of_a_shared_target_are_sent_together_too() {
+    let (fixture, run) = loaded("keep").await;
+    let insert = "INSERT INTO t VALUES ('c', 'three'), ('d', 'four')";
+    fixture.sql(insert).await;
+    fixture.fail_writes(2, 409, None);
+    fixture.run(&run).await.assert(0, &[]);
+    assert_eq!(fixture.keys("main"), "a b c d");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
+async fn a_joint_request_is_retried_after_an_outage_and_its_refusal_hides_no_conflict() {
+    for (status, code, text, expected) in [
+        (503, 0, "503", ["two", "one"]),
+        (400, 1, "status 409", ["one", "two"]),
+    ] {
+        let (fixture, run) = loaded("replace").await;
+        set_values(&fixture, "two", "one").await;
+        fixture.fail_writes_after(2, 1, status, None);
+        fixture.run(&run).await.assert(code, &[text]);
+        assert_eq!(values(&fixture), expected);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
 async fn a_repair_delivers_an_exchange() {
     let (fixture, run) = loaded("replace").await;
     fixture.tick().await;
