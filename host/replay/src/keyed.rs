@@ -207,7 +207,7 @@ impl ViewReplay {
         let entries = std::mem::take(&mut self.entries);
         let chunks = match self.envelope {
             Envelope::Upsert => {
-                self.keep_only_copies(&entries);
+                self.keep_absent(&entries);
                 self.delete_missing(&entries);
                 self.one_row_per_key()
             }
@@ -240,12 +240,10 @@ impl ViewReplay {
         chunks
     }
 
-    /// Keeps the dead letters of rejected rows whose keys the view no longer has, if the target is meant
-    /// to keep such rows. Writing one back could overwrite a later version of its row.
-    fn keep_only_copies(&mut self, entries: &[Entry]) {
-        if !self.keeps_deleted_rows {
-            return;
-        }
+    /// Keeps the dead letters whose keys the view no longer has, and that no delete resolves: a possible
+    /// leftover, and a rejected row if the target is meant to keep such rows. Writing the latter back
+    /// could overwrite a later version of its row.
+    fn keep_absent(&mut self, entries: &[Entry]) {
         let mut absent = self.missing.clone();
         // The stream shows a key that has left after its snapshot as a delete.
         for row in (0..self.rows.rows()).filter(|row| self.rows.op(*row) == Op::Delete) {
@@ -256,25 +254,21 @@ impl ViewReplay {
                 row,
             ));
         }
-        for entry in entries {
-            if kept::has_row(entry) && absent.contains(&entry.key) {
-                self.missing.remove(&entry.key);
-                self.stays.insert(entry.key.clone(), Stays::OnlyCopy);
-            }
+        for entry in entries.iter().filter(|entry| absent.contains(&entry.key)) {
+            let stays = if entry.category == POSSIBLE_LEFTOVER {
+                Stays::PossibleLeftover
+            } else if self.keeps_deleted_rows && kept::has_row(entry) {
+                Stays::OnlyCopy
+            } else {
+                continue;
+            };
+            self.missing.remove(&entry.key);
+            self.stays.insert(entry.key.clone(), stays);
         }
     }
 
     /// Adds a delete for each key that the view no longer has.
     fn delete_missing(&mut self, entries: &[Entry]) {
-        for entry in entries
-            .iter()
-            .filter(|entry| entry.category == POSSIBLE_LEFTOVER)
-        {
-            if self.missing.remove(&entry.key) {
-                self.stays
-                    .insert(entry.key.clone(), Stays::PossibleLeftover);
-            }
-        }
         // Collect in reverse, so that the first entry of each key is kept.
         let by_key = BTreeMap::from_iter(entries.iter().rev().map(|entry| (&entry.key, entry)));
         for key in std::mem::take(&mut self.missing) {

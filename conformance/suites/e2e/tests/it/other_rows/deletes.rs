@@ -62,6 +62,23 @@ async fn a_replay_leaves_the_record_that_has_taken_a_rejected_rows_key() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the test components"]
+async fn a_replay_keeps_a_possible_leftover_whose_row_left_at_the_end_of_the_last_commit() {
+    let fixture = Fixture::new(Quirks::default()).await;
+    fixture.run(KEEP).await.assert_clean();
+    fixture.sql("INSERT INTO t VALUES ('c', 'three')").await;
+    fixture.kill_in_snapshot(KEEP).await;
+    // With a stopped clock, the next commit ends at the timestamp of the delete.
+    let control = fixture.world.control().unwrap();
+    control.set_clock(control.frontier("t").unwrap());
+    fixture.sql("DELETE FROM t WHERE k = 'c'").await;
+    fixture.run(KEEP).await.assert(0, &["possible-leftover"]);
+    let replay = fixture.run(REPLAY).await;
+    replay.assert(1, &["its record may be another writer's"]);
+    assert_eq!(fixture.keys("main"), "a b c");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
 async fn a_rejected_row_that_is_accepted_later_is_deleted_with_its_row() {
     let fixture = with_rejected_row().await;
     fixture.indexes.state().quirks.max_document_bytes = None;
