@@ -235,8 +235,9 @@ impl DeliveryMode {
         let conflict = record.conflict.filter(|_| is_batch && is_refused);
         let time = |entry: Version| entry.time;
         let is_unchanged = is_refused && entries.has_only_marks_of(change.state);
-        match letter.filter(|letter| letter.has_row && is_unchanged) {
-            Some(letter) if letter.is_final => Verdict::Rejected,
+        // No rejection removes a foreign key's mark of another row, so that key would go first for ever.
+        match letter.filter(|letter| letter.has_row && (is_unchanged || is_foreign)) {
+            Some(letter) if letter.is_final && is_unchanged => Verdict::Rejected,
             _ if conflict.is_some() => Verdict::Send(Stage::Conflict, conflict),
             Some(_) => Verdict::Send(Stage::DeadLetter, confirmed.map(time)),
             None => Verdict::Send(Stage::First, attempt.map(time)),

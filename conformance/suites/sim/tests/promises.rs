@@ -82,6 +82,14 @@ fn a_lasting_conflict_is_reported_although_other_rows_keep_changing() {
 }
 
 #[test]
+fn a_rejected_foreign_key_goes_last_although_an_earlier_row_is_in_doubt() {
+    assert_passes(&[
+        "shared fail resume second-view=1 foreign=0 foreign=1 [0=a 1=a] [0=b] run nights=1",
+        "shared reject resume foreign=1 [] [1=a] [0=bad 1=b] run run,kill=1 run lose-history",
+    ]);
+}
+
+#[test]
 fn seeds_differ() {
     let hash = |seed| run_seed(seed, &Cut::default(), None).unwrap().1.hash;
     assert_ne!(hash(1), hash(3));

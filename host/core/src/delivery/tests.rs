@@ -42,6 +42,7 @@ fn a_row_is_sent_unless_its_record_settles_it() {
         ("conflict, key forgotten", SHARED, batch, ROW, &[], None, Send(Conflict, Some(12))),
         ("rejected", EXCLUSIVE, batch, ROW, &[(5, Rejected, true)], Some((5, true)), Send(DeadLetter, Some(5))),
         ("rejected, foreign", SHARED, batch, ROW, &[], Some((5, true)), Send(DeadLetter, None)),
+        ("rejected, foreign, other row in flight", SHARED, batch, ROW, &[(4, OTHER, false)], Some((5, true)), Send(DeadLetter, None)),
         ("rejected, changed", EXCLUSIVE, batch, ROW, &[(5, Rejected, true)], Some((5, false)), Send(First, None)),
         ("rejected, changed back", SHARED, batch, ROW, &[(13, OTHER, true)], Some((12, true)), Send(First, Some(13))),
         ("rejected, other row in flight", EXCLUSIVE, batch, ROW, &[(5, Rejected, true), (12, OTHER, false)], Some((5, true)), Send(First, None)),
