@@ -226,7 +226,7 @@ impl Host {
     }
 
     /// Pauses the process (SIGSTOP) or continues it. When this returns, a paused process has
-    /// stopped, and not within a write to a ledger file, which would block its successor.
+    /// stopped, and not within a write to a ledger or checkpoint file, which would block its successor.
     ///
     /// # Errors
     /// When the signal cannot be sent.
@@ -242,7 +242,7 @@ impl Host {
             if !matches!(status, WaitStatus::Stopped(..)) {
                 bail!("it does not stop: {status:?}");
             }
-            if !self.holds_write_lock() {
+            if !self.holds_write_lock() && !self.holds_checkpoint_lock() {
                 return Ok(());
             }
             kill(id, Signal::SIGCONT)?;
@@ -260,6 +260,14 @@ impl Host {
             let fields: Vec<_> = line.split_whitespace().collect();
             matches!(fields[..], [_, "POSIX", _, "WRITE", holder, ..] if holder == id)
         })
+    }
+
+    /// Whether the process has the lock of a checkpoint file open, as it does only during a write.
+    fn holds_checkpoint_lock(&self) -> bool {
+        let files = std::fs::read_dir(format!("/proc/{}/fd", self.id()));
+        (files.into_iter().flatten().flatten())
+            .filter_map(|file| std::fs::read_link(file.path()).ok())
+            .any(|path| path.to_string_lossy().ends_with("checkpoint.lock"))
     }
 
     /// The process id.
