@@ -84,7 +84,10 @@ url = '{}'
             code: found,
             output,
             ..
-        } = self.spawn(command, config)?.end(3 * PATIENCE).await?;
+        } = self
+            .spawn(command, config)?
+            .end_unless_stalled(3 * PATIENCE)
+            .await?;
         ensure!(
             found == Some(code),
             "`{command}` ended with {found:?}:\n{output}"

@@ -142,7 +142,11 @@ impl Fixture {
     }
 
     async fn succeeds(&self, command: &str) -> String {
-        let ended = self.spawn(command).end(3 * PATIENCE).await.unwrap();
+        let ended = self
+            .spawn(command)
+            .end_unless_stalled(3 * PATIENCE)
+            .await
+            .unwrap();
         assert_eq!(ended.code, Some(0), "{}", ended.output);
         ended.output
     }
