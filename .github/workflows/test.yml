@@ -33,9 +33,6 @@ jobs:
     timeout-minutes: 180
     steps:
       - uses: actions/checkout@v7
-        with:
-          # Earlier releases are compiled from the history.
-          fetch-depth: 0
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - uses: actions/setup-node@v7
         with:

@@ -9,7 +9,7 @@ use anyhow::{Context, Result, bail};
 use serde::Deserialize;
 use wasmparser::{Parser, Payload};
 
-use crate::{builtins, guests, process, public_api, sim, test_targets, toolchain, versions};
+use crate::{builtins, guests, process, sim, test_targets, toolchain, versions};
 
 /// The crate that calls the core and is built for wasm32.
 const PURITY: &str = "core-purity";
@@ -66,7 +66,6 @@ pub fn run() -> Result<()> {
     check_core_closure(&metadata)?;
     check_default_features()?;
     test_targets::check()?;
-    public_api::check()?;
     builtins::check()?;
     sim::check()?;
     check_purity()

@@ -14,7 +14,6 @@ macro_rules! eprintln {
     ($($text:tt)*) => { $crate::print_line(std::io::stderr(), format_args!($($text)*)) };
 }
 
-mod api;
 mod background;
 mod bench;
 mod builtins;
@@ -45,7 +44,6 @@ mod platforms;
 mod privileged;
 mod process;
 mod protocols;
-mod public_api;
 mod pubsub;
 mod recipes;
 mod released;

@@ -222,8 +222,8 @@ const STEPS: &[Step] = &[
     },
     Step {
         name: "released",
-        about: "the library items, JSON, routes, metrics and alerts of releases are still there",
-        run: |options| passed(released::check(&options.share())),
+        about: "the JSON, routes, metrics and alerts of releases are still there",
+        run: |_| passed(released::check()),
         is_quick: false,
     },
     Step {

@@ -87,11 +87,3 @@ pub fn packages(root: &Path) -> Result<Vec<Package>> {
     }
     Ok(metadata.packages)
 }
-
-/// The names of the published packages that have a library.
-pub fn published_libraries(packages: &[Package]) -> Vec<&str> {
-    let published = packages
-        .iter()
-        .filter(|package| package.is_published_library());
-    published.map(|package| &*package.name).collect()
-}
