@@ -170,7 +170,7 @@ struct Path {
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
     // This sets the provider for the whole process. It fails only if there is one already.
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    let _ = mz_sink_connect::tls::crypto_provider().install_default();
     match Arguments::parse().command {
         Command::Redis(arguments) => redis::measure(&arguments).await,
         Command::Distance(arguments) => distance::measure(&arguments).await,

@@ -199,7 +199,7 @@ struct Shown {
 /// Runs on a runtime of its own, whose clock is not paused.
 #[tokio::main(flavor = "current_thread")]
 async fn look(url: &str, names: &[&str]) -> Shown {
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    let _ = mz_sink_connect::tls::crypto_provider().install_default();
     let client = reqwest::Client::builder().no_proxy().build().unwrap();
     let get = async |path: &str| {
         let request = client.get(format!("{url}{path}")).bearer_auth(TOKEN);

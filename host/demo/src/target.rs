@@ -20,7 +20,7 @@ impl Target {
     /// The emulator at `url`.
     pub fn new(url: String) -> anyhow::Result<Self> {
         // The emulator speaks plain HTTP, but reqwest needs a TLS configuration.
-        let provider = rustls::crypto::ring::default_provider();
+        let provider = mz_sink_connect::tls::crypto_provider();
         let tls = rustls::ClientConfig::builder_with_provider(provider.into())
             .with_safe_default_protocol_versions()?
             .with_root_certificates(rustls::RootCertStore::empty())

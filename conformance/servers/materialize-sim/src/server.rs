@@ -82,6 +82,7 @@ impl Tls {
             .collect::<Result<Vec<_>, _>>()
             .map_err(|error| bad(&error))?;
         let key = PrivateKeyDer::from_pem_slice(&self.key_pem).map_err(|error| bad(&error))?;
+        #[expect(deprecated, reason = "the host uses ring too")]
         let config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
             .with_safe_default_protocol_versions()
             .and_then(|builder| builder.with_no_client_auth().with_single_cert(chain, key))

@@ -28,6 +28,7 @@ impl Untrusted {
     pub async fn start(server: &Server) -> anyhow::Result<Self> {
         let identity = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()])?;
         let key = PrivateKeyDer::try_from(identity.signing_key.serialize_der());
+        #[expect(deprecated, reason = "the host uses ring too")]
         let tls = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
             .with_safe_default_protocol_versions()?
             .with_no_client_auth()

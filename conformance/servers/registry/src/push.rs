@@ -8,7 +8,6 @@ use oci_client::client::{
     Certificate, CertificateEncoding, Client, ClientConfig, Config, ImageLayer,
 };
 use oci_client::secrets::RegistryAuth;
-use rustls::crypto::ring;
 use serde_json::{Value, json};
 
 use crate::front::Front;
@@ -67,7 +66,7 @@ impl Registry {
 
     fn client(&self) -> anyhow::Result<Client> {
         // The library wants a provider for the whole process. Another test may have set it.
-        let _ = ring::default_provider().install_default();
+        let _ = mz_sink_connect::tls::crypto_provider().install_default();
         let certificate = Certificate {
             encoding: CertificateEncoding::Pem,
             data: self.front.certificate().into(),

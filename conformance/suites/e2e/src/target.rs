@@ -37,7 +37,7 @@ impl Target {
     pub(crate) fn new(url: String) -> Self {
         // reqwest is built without a TLS provider, so this sets one. It fails if there is one
         // already.
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        let _ = mz_sink_connect::tls::crypto_provider().install_default();
         Self {
             url,
             client: reqwest::Client::new(),

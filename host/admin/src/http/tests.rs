@@ -63,7 +63,7 @@ impl Operations for Notes {
 
 fn client() -> reqwest::ClientBuilder {
     // Another test may have done it before.
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    let _ = mz_sink_connect::tls::crypto_provider().install_default();
     Client::builder()
 }
 

@@ -46,7 +46,7 @@ impl Tls {
             return Err(unusable(cert_file)("it contains no PEM certificate"));
         }
         let key = PrivateKeyDer::from_pem_file(key_file).map_err(unusable(key_file))?;
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(mz_sink_connect::tls::crypto_provider());
         let config = ServerConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .and_then(|builder| builder.with_no_client_auth().with_single_cert(chain, key))

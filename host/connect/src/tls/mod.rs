@@ -17,6 +17,7 @@ mod verifier;
 pub use crate::refusal::FileError;
 #[doc(hidden)]
 pub use client::client_config;
+pub use client::crypto_provider;
 pub use files::{CaFile, ClientCertificate};
 pub(crate) use libpq::configure;
 pub(crate) use policy::{Violation, parse};

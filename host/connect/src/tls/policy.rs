@@ -3,7 +3,7 @@
 
 use std::sync::{Arc, LazyLock};
 
-use rustls::crypto::{WebPkiSupportedAlgorithms, ring};
+use rustls::crypto::WebPkiSupportedAlgorithms;
 use rustls::pki_types::{CertificateDer, SignatureVerificationAlgorithm, UnixTime, alg_id};
 use rustls::{CertificateError, Error, OtherError};
 use webpki::{VerifiedPath, anchor_from_trusted_cert};
@@ -18,7 +18,7 @@ use super::files::Anchors;
 use crate::warnings::warn_once;
 
 pub(super) static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> =
-    LazyLock::new(|| ring::default_provider().signature_verification_algorithms);
+    LazyLock::new(|| super::crypto_provider().signature_verification_algorithms);
 
 /// The extensions that may be critical. Like `psql`, this accepts any certificate policy.
 const KNOWN_EXTENSIONS: [ObjectIdentifier; 10] = [

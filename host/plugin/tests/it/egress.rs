@@ -56,7 +56,7 @@ async fn server(folder: &tempfile::TempDir) -> (u16, TlsFiles) {
         client_cert_file: write("cert", client.cert.pem()),
         client_key_file: write("key", client.signing_key.serialize_pem()),
     };
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(mz_sink_connect::tls::crypto_provider());
     let mut clients = RootCertStore::empty();
     clients.add(client.cert.der().clone()).unwrap();
     let clients = WebPkiClientVerifier::builder_with_provider(clients.into(), provider.clone());

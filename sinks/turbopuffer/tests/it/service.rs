@@ -42,7 +42,7 @@ struct Service {
 
 impl Service {
     fn new() -> Self {
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        let _ = mz_sink_connect::tls::crypto_provider().install_default();
         let runtime = Runtime::new().unwrap();
         let (url, key, emulator, client) = match std::env::var(URL) {
             Ok(url) => (

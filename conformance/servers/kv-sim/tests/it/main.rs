@@ -30,7 +30,7 @@ impl World {
     async fn with(options: Options) -> Self {
         // reqwest is built without a TLS provider, so this sets one. It fails if there is one
         // already.
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        let _ = mz_sink_connect::tls::crypto_provider().install_default();
         Self {
             server: Server::start(options).await.expect("a free port"),
             client: Client::new(),

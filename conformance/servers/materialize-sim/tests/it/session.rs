@@ -50,7 +50,7 @@ async fn a_client_that_asks_for_encryption_gets_it_and_can_check_who_answers() {
         server.url().replace("127.0.0.1", "localhost")
     );
     let connector = |roots: rustls::RootCertStore| {
-        let provider = std::sync::Arc::new(rustls::crypto::ring::default_provider());
+        let provider = std::sync::Arc::new(mz_sink_connect::tls::crypto_provider());
         let config = rustls::ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .unwrap()

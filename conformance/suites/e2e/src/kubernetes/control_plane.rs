@@ -50,7 +50,7 @@ pub(super) fn free_ports<const N: usize>() -> Result<[u16; N]> {
 impl ControlPlane {
     pub(super) async fn start() -> Result<Self> {
         // It fails only if a provider is installed already.
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        let _ = mz_sink_connect::tls::crypto_provider().install_default();
         let folder = folder()?;
         let root = folder.path().display();
         let [client_port, peer_port, port] = free_ports()?;

@@ -40,7 +40,7 @@ pub struct World {
 
 impl World {
     pub fn new(mut settings: Value) -> Self {
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        let _ = mz_sink_connect::tls::crypto_provider().install_default();
         let runtime = Runtime::new().unwrap();
         let server = runtime.block_on(Server::start(Default::default())).unwrap();
         settings["region"] = Value::Null;

@@ -16,7 +16,7 @@ pub(crate) const TOKEN: &str = "an-operator-0123456789";
 
 pub(crate) fn client() -> Client {
     // Another test may have done it before.
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    let _ = mz_sink_connect::tls::crypto_provider().install_default();
     Client::new()
 }
 

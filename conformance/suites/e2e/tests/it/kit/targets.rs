@@ -24,7 +24,7 @@ async fn a_target_that_is_in_use_is_left_alone() {
     assert!(stored.values.is_empty(), "it leaves {:?}", stored.values);
 
     // Another test may have chosen it already.
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    let _ = mz_sink_connect::tls::crypto_provider().install_default();
     let client = reqwest::Client::new();
     let change = client.patch(format!("{}/stores/kit", server.url()));
     let change = change.header("if-match", format!("\"{}\"", stored.version));

@@ -66,7 +66,7 @@ async fn a_daily_view_is_ready_and_can_be_operated_between_refreshes() {
         let (_, address) = output.split_once("health are at ").unwrap();
         let address = address.split([';', '\n', '"']).next().unwrap().trim();
         // Fails only if a provider is already installed.
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        let _ = mz_sink_connect::tls::crypto_provider().install_default();
         let client = reqwest::Client::builder().no_proxy().build().unwrap();
         host.until("readiness", async |_| {
             client

@@ -19,7 +19,7 @@ pub struct Emulated<S> {
 impl<S: Deref<Target = emulator::Server>> Emulated<S> {
     pub async fn new(server: S) -> Result<Self> {
         // reqwest is built without a TLS provider. This fails if there is one already.
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        let _ = mz_sink_connect::tls::crypto_provider().install_default();
         server.start_recording();
         Ok(Self {
             gate: Gate::start(address(&server)?).await?,

@@ -61,7 +61,7 @@ async fn admin(host: &Host, path: &str) -> String {
     let (_, url) = output.split_once("health are at ").unwrap();
     let url = url.split([';', '\n', '"']).next().unwrap().trim();
     // Fails only if a provider is already installed.
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    let _ = mz_sink_connect::tls::crypto_provider().install_default();
     let client = reqwest::Client::builder().no_proxy().build().unwrap();
     let request = client.get(format!("{url}/{path}")).bearer_auth(TOKEN);
     request.send().await.unwrap().text().await.unwrap()
