@@ -1,6 +1,5 @@
 //! The packages of a workspace, from `cargo metadata`.
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
@@ -21,27 +20,12 @@ pub struct Package {
     /// The allowed registries; `None` for all.
     publish: Option<Vec<String>>,
     pub targets: Vec<Target>,
-    pub dependencies: Vec<Dependency>,
-    pub features: BTreeMap<String, Vec<String>>,
-}
-
-/// A dependency as the manifest declares it.
-#[derive(Deserialize)]
-pub struct Dependency {
-    pub name: String,
-    pub req: String,
-    /// `dev` or `build`; `None` for a normal one.
-    pub kind: Option<String>,
 }
 
 /// A library, program, example or test of a package.
 #[derive(Deserialize)]
 pub struct Target {
     kind: Vec<String>,
-    pub name: String,
-    pub src_path: PathBuf,
-    #[serde(default, rename = "required-features")]
-    pub required_features: Vec<String>,
     pub test: bool,
     pub doctest: bool,
 }
@@ -53,16 +37,8 @@ impl Target {
 }
 
 impl Package {
-    pub fn has_target(&self, kinds: &[&str]) -> bool {
-        self.targets.iter().any(|target| target.is(kinds))
-    }
-
     pub fn is_published(&self) -> bool {
         self.publish.is_none()
-    }
-
-    pub fn is_published_library(&self) -> bool {
-        self.is_published() && self.has_target(&["lib"])
     }
 
     pub fn folder(&self) -> Result<&Path> {
