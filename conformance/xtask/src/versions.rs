@@ -32,6 +32,7 @@ pub fn check() -> Result<()> {
         let text = fs::read_to_string(process::root()?.join(file))?;
         let declared = text
             .lines()
+            .filter(|line| *line != "## Unreleased")
             .find_map(|line| line.trim().strip_prefix(prefix));
         let found = declared.and_then(|rest| rest.split([' ', '"']).find(|word| !word.is_empty()));
         ensure!(

@@ -208,7 +208,8 @@ impl Evidence {
     /// Adds the result of the last comparison.
     pub fn set_verification(&mut self, last: &verification::Verification, audience: &Audience) {
         if last.verdict != verification::Verdict::Skipped {
-            self.facts.differences = last.differences();
+            // The number of leftovers is unknown.
+            self.facts.differences = last.differences().max(last.is_wrong().into());
             self.facts.is_unverified = last.verdict == verification::Verdict::Failed;
             self.verification = Some(last.message().with_settings_for(audience));
         }

@@ -182,11 +182,29 @@ pub struct Verification {
     pub large_at: Option<u64>,
     /// Digests of the keys that were repaired since the last comparison without differences.
     pub repaired_keys: BTreeSet<u64>,
+    /// The views whose snapshots could not delete the rows that had left them, because no ledger
+    /// knew those keys. A full comparison that matches ends this, and so does a snapshot that clears
+    /// the target.
+    pub leftovers: BTreeSet<String>,
 }
 
 impl Verification {
     pub fn differences(&self) -> u64 {
         (self.missing.saturating_add(self.extra)).saturating_add(self.different)
+    }
+
+    /// Returns whether the target has wrong rows, or may have leftovers.
+    pub fn is_wrong(&self) -> bool {
+        self.differences() > 0 || !self.leftovers.is_empty()
+    }
+
+    /// Returns this result updated for snapshots of `views` that may leave outdated rows behind. The
+    /// next comparison is then due.
+    pub fn with_leftovers(mut self, views: impl IntoIterator<Item = String>) -> Self {
+        self.leftovers.extend(views);
+        self.verdict = Verdict::Differs;
+        self.epoch = 0;
+        self
     }
 
     /// Returns whether the next comparison is due at `now`, for a worker with this epoch.
@@ -233,6 +251,9 @@ impl Verification {
     /// Returns the result as a message, with a remedy if the operator needs to act.
     pub fn message(&self) -> Message {
         let (message, verify) = (Message::new(self), command("verify"));
+        if !self.leftovers.is_empty() {
+            return self.leftovers_message();
+        }
         match (self.verdict, self.unrepaired) {
             (Verdict::Matches | Verdict::Repaired, _) => message,
             (Verdict::Differs, Some(cause)) => cause.advise(message),
@@ -251,6 +272,27 @@ impl Verification {
     }
 }
 
+impl Verification {
+    fn leftovers_message(&self) -> Message {
+        let views = mz_sink_message::names::quoted(&self.leftovers);
+        Message::new(format!(
+            "{self}: no ledger recorded which rows this sink had written for {views}, so its \
+             snapshot has deleted nothing (target-differs)"
+        ))
+        .advise_with(
+            "If the sink has `list`, {} shows the extra rows, and {} deletes them. If no other \
+             writer has rows in the target, {} clears and refills it. Otherwise remove the \
+             leftovers there, and set {}",
+            [
+                command("verify"),
+                command_with("verify", ["--repair"]),
+                command("resnapshot"),
+                assign(other_rows::SETTING, "\"keep\""),
+            ],
+        )
+    }
+}
+
 /// Describes the result, without its time or a remedy.
 impl fmt::Display for Verification {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -266,6 +308,9 @@ impl fmt::Display for Verification {
         match self.verdict {
             Verdict::Matches => f.write_str("the target matches its view"),
             Verdict::Repaired => write!(f, "repaired {} in the target", rows(self.repaired)),
+            _ if self.differences() == 0 && !self.leftovers.is_empty() => {
+                f.write_str("the target may have rows that have left their view")
+            }
             Verdict::Differs => f.write_str(&differs),
             Verdict::Failed if self.differences() > 0 => {
                 write!(f, "{differs}, and the last attempt failed ({code})")

@@ -10,7 +10,7 @@ use crate::json_schema::variants;
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields, expecting = "a table")]
 pub(crate) struct TargetSection {
-    /// What to do with rows that the sink has not written. Default: a first snapshot clears them.
+    /// What to do with rows that the sink has not written. Default: a first start stops if it finds any.
     #[schemars(schema_with = "variants::<OtherRows>")]
     pub(crate) other_rows: Option<OtherRows>,
 }

@@ -150,6 +150,17 @@ impl SchemaPolicy {
         self.other_rows == Some(OtherRows::Keep)
     }
 
+    /// Returns whether the sink is leased, and the operator has neither shared its target nor given
+    /// it to the sink.
+    pub fn has_unknown_writers(&self) -> bool {
+        self.leased_target().is_some() && matches!(self.other_rows, None | Some(OtherRows::Refuse))
+    }
+
+    /// Returns whether a leased sink's automatic snapshots delete only the keys in its ledger.
+    pub fn spares_other_rows(&self) -> bool {
+        self.shares_target() || self.has_unknown_writers()
+    }
+
     /// Returns a digest that identifies the target of a leased sink, or `None` for any other sink.
     /// Internal to the host.
     #[doc(hidden)]
@@ -255,7 +266,10 @@ impl SchemaPolicy {
                     reconciled
                 }
             };
-        if !reconciled.needs_snapshot() && stored.frontier.is_some() {
+        // A snapshot that leaves the earlier rows in place cannot accept other settings.
+        let keeps_rows = !reconciled.needs_snapshot()
+            || (self.has_unknown_writers() && !annotations.may_replace(&then.name, self));
+        if keeps_rows && stored.frontier.is_some() {
             annotations.check_settings(&self.settings, then)?;
         }
         if self.binds_templates(config) {
@@ -297,7 +311,10 @@ impl SchemaPolicy {
                         .iter()
                         .any(|(other, to)| name == other && !widens(from, to))
                 });
-                if (!self.sink_follows || !self.can_change_key(then, now)) && self.follows() {
+                let can_change_key = self.can_change_key(then, now);
+                if !can_change_key && self.has_unknown_writers() && self.follows() {
+                    Err(CatalogError::KeyOutdatesRecords { object, difference })
+                } else if (!self.sink_follows || !can_change_key) && self.follows() {
                     Err(CatalogError::CannotFollow { object, difference })
                 } else if is_narrowed {
                     Err(CatalogError::Narrowed {
@@ -314,10 +331,13 @@ impl SchemaPolicy {
         }
     }
 
-    /// Returns whether the key may change without an operator. In a shared target, a sink that knows no
-    /// constant key may have mixed up its records with another writer's, which somebody must check.
+    /// Returns whether the key may change without an operator. Only clearing a leased sink's target
+    /// removes the records of the old key. In a shared target, a sink that knows no constant key may
+    /// have mixed up its records with another writer's, which somebody must check.
     fn can_change_key(&self, then: &ViewIdentity, now: &ViewIdentity) -> bool {
-        then.key == now.key || self.declares_constant_key || !self.shares_target()
+        then.key == now.key
+            || !self.spares_other_rows()
+            || (self.shares_target() && self.declares_constant_key)
     }
 
     /// Returns whether the view only has its own key in place of the constant one, and the sink would

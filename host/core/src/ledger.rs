@@ -122,6 +122,9 @@ pub enum Report {
     /// The indexes of the views that gained a column after some of their rows were delivered. Sent
     /// after `Opened`.
     AddedColumns(BTreeSet<u32>),
+    /// The indexes of the views whose tables the sink has reported as shared with other writers.
+    /// Sent after `Opened`.
+    SharedViews(BTreeSet<u32>),
     /// The id of the unfinished [`Load`] that the ledger describes, if any. Sent after `Opened`.
     Loading(Option<String>),
     /// The attempt has delivered rows that no earlier attempt delivered. Sent before the result of

@@ -1,19 +1,30 @@
-//! Protects the rows that other writers have in the target of a leased sink. Internal to the host;
-//! not a stable API.
+//! Protects the rows that other writers have in a sink's target.
 //!
 //! A leased sink cannot mark its target as its own, so the operator decides with [`SETTING`]. Each
 //! worker records that choice and the target when it claims the checkpoint.
+//!
+//! | `other_rows` | a first start that finds rows | a snapshot | after `resnapshot` |
+//! | --- | --- | --- | --- |
+//! | unset, `refuse` | stops | spares other rows | clears the target |
+//! | `keep` | continues | spares other rows | spares other rows |
+//! | `replace` | continues | clears the target | clears the target |
+//!
+//! A snapshot that *spares* other rows deletes only the keys in the ledger. So does a transactional
+//! sink's snapshot of a view whose table that sink reports as shared.
 
 use crate::catalog::CatalogError;
 use crate::checkpoint::target::ClaimedTarget;
 pub use crate::checkpoint::target::OtherRows;
-use mz_sink_message::{Message, assign};
+use mz_sink_message::{Message, assign, command};
 
-use crate::checkpoint::{Checkpoint, ViewIdentity};
+use crate::checkpoint::{Annotations, Checkpoint, ViewIdentity};
 use crate::evolution::SchemaPolicy;
-use crate::types::View;
+use crate::types::{Guarantee, View};
 
 pub const SETTING: &str = "target.other_rows";
+
+/// The number of removed views whose rows a checkpoint remembers as the sink's own.
+const MAX_REMOVED_VIEWS: usize = 100;
 
 /// Whether the target already has rows for a view.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,45 +32,27 @@ pub enum Occupancy {
     Empty,
     HasRows,
     /// The target cannot be inspected, because the sink does not implement `list`.
-    Unknown {
-        can_clear: bool,
-    },
+    Unknown,
 }
 
-/// A warning or refusal that is raised because a first snapshot may delete rows that other writers
-/// put in the target.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Objection {
-    Warning(Message),
-    Refusal(Message),
+/// Returns the error for a first snapshot of `view` into a target that has rows.
+pub fn refusal(view: &str) -> Message {
+    advise(Message::new(format!(
+        "the target already has rows for the view {view:?}, so nothing was written"
+    )))
 }
 
-/// Returns the warning or refusal for the first snapshot of `view`, or `None` if there is no
-/// concern.
-pub fn objection(policy: &SchemaPolicy, view: &str, found: Occupancy) -> Option<Objection> {
-    use Objection::{Refusal, Warning};
-    let advised = |problem: String| advise(Message::new(problem));
-    Some(match (policy.other_rows, found) {
-        (Some(OtherRows::Refuse), Occupancy::HasRows) => Refusal(advised(format!(
-            "the target already has rows for the view {view:?}, so nothing was written"
-        ))),
-        (None, Occupancy::HasRows) => Warning(advised(format!(
-            "the target already has rows for the view {view:?}, which the first snapshot deletes if \
-             the sink has `clear`"
-        ))),
-        (Some(OtherRows::Refuse), Occupancy::Unknown { can_clear }) => {
-            let message = advised(format!(
-                "the sink has no `list`, so it is unknown whether the target already has rows for the \
-                 view {view:?}"
-            ));
-            if can_clear {
-                Refusal(message)
-            } else {
-                Warning(message)
-            }
-        }
-        _ => return None,
-    })
+/// Returns the error for a later snapshot of a view without a key, which would count the target's
+/// rows twice unless it cleared them.
+pub fn needs_clearing(view: &str) -> Message {
+    Message::new(format!(
+        "the view {view:?} needs a new snapshot, but without a key the sink cannot tell its own \
+         rows from those of other writers, so nothing was written"
+    ))
+    .advise_with(
+        "To delete all rows in the target, run {}, or set {} to allow that for every snapshot",
+        [command("resnapshot"), assign(SETTING, "\"replace\"")],
+    )
 }
 
 /// Adds a remedy to `message` that suggests setting [`SETTING`] to `"keep"` or `"replace"`. Both
@@ -80,11 +73,9 @@ pub fn views_to_check(
     stored: Option<&str>,
     claim: Option<&str>,
 ) -> Vec<u32> {
-    let (Some(target), None | Some(OtherRows::Refuse)) =
-        (policy.leased_target(), policy.other_rows)
-    else {
+    if !policy.has_unknown_writers() {
         return Vec::new();
-    };
+    }
     let committed = claim
         .and_then(|text| serde_json::from_str::<Checkpoint>(text).ok())
         .filter(|claim| claim.frontier.is_some());
@@ -92,35 +83,101 @@ pub fn views_to_check(
         let mut views = committed.iter().flat_map(|claim| &claim.views);
         views.any(|view| view.name == name && !view.needs_snapshot)
     };
-    let claimed = stored.and_then(|text| Checkpoint::annotations_in(text).target);
-    // Ignore the earlier claim if nothing was committed and its `other_rows` setting was different.
-    // The worker that made the claim may have found existing rows and only warned about them, so
-    // the claim does not prove that the rows belong to this sink.
-    let claimed = claimed.filter(|claimed| {
-        claimed.settings == target
-            && (committed.is_some() || claimed.other_rows == policy.other_rows)
-    });
-    let claimed = claimed.unwrap_or_default().views;
-    let is_new = |view: &View| !is_complete(&view.name) && !claimed.contains(&view.name);
+    let annotations = stored.map(Checkpoint::annotations_in).unwrap_or_default();
+    let is_claimed = |name: &str| {
+        let Some(claimed) = &annotations.target else {
+            // An older checkpoint names no target, and its sink has cleared that.
+            return policy.other_rows.is_none()
+                && committed.is_some()
+                && stored.is_some_and(|text| lists(text, name));
+        };
+        // A claim under another setting may have accepted rows, so it does not prove that they
+        // belong to this sink.
+        let is_proved = committed.is_some() || claimed.other_rows == policy.other_rows;
+        // Any edit of a string or a number changes the target's digest. Once the sink has committed,
+        // that matters only to a snapshot that clears the target.
+        let is_harmless = committed.is_some()
+            && policy.other_rows.is_none()
+            && !annotations.may_replace(name, policy);
+        let is_same_target = Some(&*claimed.settings) == policy.leased_target();
+        is_proved && (is_same_target || is_harmless) && claimed.views.contains(name)
+    };
+    let is_new = |view: &View| !is_complete(&view.name) && !is_claimed(&view.name);
     let views = views.iter().zip(0..).filter(|(view, _)| is_new(view));
     views.map(|(_, index)| index).collect()
 }
 
+/// Returns whether the encoded `checkpoint` lists the view `name`.
+fn lists(checkpoint: &str, name: &str) -> bool {
+    Checkpoint::origin(checkpoint, name).is_some()
+}
+
+/// Returns whether the sink had committed rows of the view `name` when it stored `checkpoint`.
+pub fn has_committed_rows(checkpoint: &str, name: &str) -> bool {
+    let parsed = serde_json::from_str::<Checkpoint>(checkpoint);
+    parsed.is_ok_and(|parsed| parsed.frontier.is_some()) && lists(checkpoint, name)
+}
+
+/// Returns whether a worker has claimed the sink with `checkpoint`, but has committed no snapshot.
+pub fn is_first_load(checkpoint: &str) -> bool {
+    serde_json::from_str::<Checkpoint>(checkpoint).is_ok_and(|parsed| parsed.frontier.is_none())
+}
+
 /// Returns the record of the target that a worker stores when it claims the checkpoint, or `None`
-/// if the sink is not leased. `continued` is the previous record, if at least one view resumes
-/// without a snapshot. Its settings digest is then kept: changed settings may point to a different
-/// target, and a new target is checked for existing rows only when all views take a snapshot.
+/// if the sink is not leased. If the sink `continues`, at least one view resumes without a snapshot.
+/// The `earlier` settings digest is then kept: changed settings may point to a different target, and
+/// a new target is checked for existing rows only when all views take a snapshot.
 pub(crate) fn claim(
     policy: &SchemaPolicy,
     views: &[ViewIdentity],
-    continued: Option<ClaimedTarget>,
+    earlier: Option<ClaimedTarget>,
+    continues: bool,
 ) -> Option<ClaimedTarget> {
-    let settings = policy.leased_target()?;
-    Some(ClaimedTarget {
+    let mut claimed = ClaimedTarget {
         other_rows: policy.other_rows,
-        settings: continued.map_or_else(|| settings.into(), |earlier| earlier.settings),
+        settings: policy.leased_target()?.into(),
         views: views.iter().map(|view| view.name.clone()).collect(),
-    })
+    };
+    if let Some(earlier) = earlier
+        && (continues || earlier.settings == claimed.settings)
+    {
+        // A removed view's rows stay in the target, and are still the sink's own if it returns.
+        let removed = earlier.views.difference(&claimed.views).cloned();
+        let removed: Vec<_> = removed.take(MAX_REMOVED_VIEWS).collect();
+        claimed.views.extend(removed);
+        claimed.settings = earlier.settings;
+    }
+    Some(claimed)
+}
+
+impl Annotations {
+    /// Returns whether an operator has allowed the next snapshot of `view` to delete the rows of
+    /// other writers from the target that `policy` describes.
+    pub(crate) fn may_replace(&self, view: &str, policy: &SchemaPolicy) -> bool {
+        let target = policy.leased_target().unwrap_or_default();
+        self.replace
+            .get(view)
+            .is_some_and(|allowed| allowed == target)
+    }
+}
+
+/// Records that the next snapshots of `views`, or of all views if it is empty, may delete the rows of
+/// other writers. The caller must have told the operator so.
+pub fn allow_replace(
+    checkpoint: &mut Checkpoint,
+    views: &[String],
+    policy: &SchemaPolicy,
+    guarantee: Guarantee,
+) {
+    let has_ledger = checkpoint.annotations().ledger.is_some();
+    if !(policy.has_unknown_writers() || (guarantee == Guarantee::Transactional && has_ledger)) {
+        return;
+    }
+    let target = policy.leased_target().unwrap_or_default();
+    let names = checkpoint.views.iter().map(|view| view.name.clone());
+    let selected = names.filter(|name| views.is_empty() || views.contains(name));
+    let allowed: Vec<_> = selected.map(|name| (name, target.to_owned())).collect();
+    checkpoint.annotate(|annotations| annotations.replace.extend(allowed));
 }
 
 /// Returns whether a checkpoint records [`OtherRows::Keep`].
@@ -151,8 +208,7 @@ pub(crate) fn explain_change(
     let claimed = stored.annotations().target.map(|target| target.settings);
     match error {
         CatalogError::SettingsChanged { .. } | CatalogError::SettingsChangedInViews { .. }
-            if policy.other_rows == Some(OtherRows::Refuse)
-                && claimed.as_deref() != policy.leased_target() =>
+            if policy.has_unknown_writers() && claimed.as_deref() != policy.leased_target() =>
         {
             CatalogError::TargetMayDiffer(error.into())
         }
@@ -198,7 +254,7 @@ mod tests {
     /// snapshot.
     fn claimed(other_rows: Option<OtherRows>) -> Checkpoint {
         let mut checkpoint = steer::reset(None, "s", "", Vec::new(), OPERATOR);
-        let mut target = claim(&policy(other_rows, 1), &[], None).unwrap();
+        let mut target = claim(&policy(other_rows, 1), &[], None, false).unwrap();
         target.views.insert("v".into());
         checkpoint.frontier = None;
         checkpoint.annotate(|annotations| annotations.target = Some(target));
@@ -219,8 +275,8 @@ mod tests {
                 &[1],
             ),
             (
-                "only warned",
-                Some(claimed(None)),
+                "accepted rows",
+                Some(claimed(Some(OtherRows::Replace))),
                 policy(refuse, 1),
                 &[0, 1],
             ),

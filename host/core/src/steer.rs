@@ -5,9 +5,9 @@
 use mz_sink_message::{Message, command};
 
 use crate::catalog::{CatalogError, check_identity};
-use crate::checkpoint::target::{ClaimedTarget, OtherRows};
+use crate::checkpoint::target::OtherRows;
 use crate::checkpoint::{Annotations, Checkpoint, CheckpointError, ViewIdentity};
-use crate::types::{Envelope, Frontier};
+use crate::types::{Envelope, Frontier, Guarantee};
 
 /// Why an operator's command cannot produce a checkpoint. Never contains row values.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -323,10 +323,18 @@ pub fn reset(
     // other writers' rows.
     let mut annotations = Annotations::default();
     let earlier = stored.map(Checkpoint::annotations_in).unwrap_or_default();
-    // A shared target's ledger is the only proof of which rows the snapshot may delete.
-    let is_shared = |target: &ClaimedTarget| target.other_rows == Some(OtherRows::Keep);
-    annotations.ledger =
-        (earlier.ledger).filter(|_| earlier.target.as_ref().is_some_and(is_shared));
+    let other_rows = earlier.target.as_ref().map(|target| target.other_rows);
+    if matches!(other_rows, Some(None | Some(OtherRows::Refuse))) {
+        // The snapshot leaves the earlier rows in place, so their settings still count.
+        annotations.inherit_writer(&earlier);
+    }
+    // The ledger is the only proof of which rows the snapshot may delete.
+    let guarantee = earlier.component.as_ref().map(|writer| writer.guarantee);
+    if other_rows.is_some_and(|choice| choice != Some(OtherRows::Replace))
+        || guarantee == Some(Guarantee::Transactional)
+    {
+        annotations.ledger = earlier.ledger;
+    }
     (annotations.target, annotations.endpoints) = (earlier.target, earlier.endpoints);
     let found = stored.and_then(|text| Checkpoint::parse(text, sink_id).ok());
     annotations.record_removed(found.as_ref(), &views);

@@ -113,6 +113,7 @@ impl Rows {
             views: self.views.clone(),
             segments: self.chunks.iter().cloned().map(Segment::alone).collect(),
             net: false,
+            spared: Vec::new(),
             expected: expected.map(str::to_owned),
             next: next.into(),
         };

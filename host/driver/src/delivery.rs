@@ -29,6 +29,7 @@ use tracing::field::DisplayValue;
 use crate::batch::{Prepare, lost};
 use crate::dead_letter::OpenLetters;
 use crate::ledger::{Error, Follower, Ledger};
+use crate::other_rows::Leftovers;
 use crate::sink::Sink;
 use crate::writer::WriteError;
 
@@ -55,6 +56,7 @@ pub(crate) struct Delivery<'a, S> {
     pub(crate) ledger: Option<&'a mut Ledger>,
     /// Whether this writer or a successor may keep a ledger.
     pub(crate) may_meet_ledger: bool,
+    pub(crate) leftovers: &'a Leftovers<'a>,
     pub(crate) origin: RowOrigin<'a>,
     pub(crate) write: &'a Write,
     pub(crate) prepare: &'a Prepare,

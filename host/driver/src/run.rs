@@ -136,7 +136,8 @@ impl<B: RowBlock> Run<B> {
         let sink_id = || config.sink_id.clone();
         let context = services.context(&spec, &progress);
         let prefetched = std::mem::take(&mut services.prefetched);
-        let ledger = services.ledger.take().filter(|_| spec.keeps_ledger());
+        let ledger = services.ledger.take();
+        let ledger = if spec.may_keep_ledger() { ledger } else { None };
         let policy = &spec.settings().schema;
         let hooks = sink.hooks();
         let claimed = hooks.state.map(|state| state.views());

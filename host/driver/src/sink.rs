@@ -24,6 +24,9 @@ pub struct Hooks {
     pub gate: Option<Gate>,
     /// The sink's state in the host, such as its ledger and dead letters.
     pub state: Option<Arc<dyn SinkState>>,
+    /// The names of the views whose tables the sink has reported as shared with other writers, when it
+    /// was last opened.
+    pub shared_views: Vec<String>,
 }
 
 impl Hooks {
@@ -79,7 +82,7 @@ pub trait Sink: Send + 'static {
         view: u32,
     ) -> impl Future<Output = Result<Occupancy, SinkError>> + Send {
         let _ = view;
-        std::future::ready(Ok(Occupancy::Unknown { can_clear: true }))
+        std::future::ready(Ok(Occupancy::Unknown))
     }
 
     /// Runs the sink's maintenance, if it has any.

@@ -82,6 +82,7 @@ impl SinkTask {
                 Event::Ledger(
                     Report::Opened(_)
                         | Report::AddedColumns(_)
+                        | Report::SharedViews(_)
                         | Report::Loading(_)
                         | Report::Prepared { .. }
                         | Report::Advanced
@@ -145,6 +146,7 @@ async fn open(
         report(Event::Ledger(Report::AddedColumns(
             ledger.views_with_added_columns(views),
         )));
+        report(Event::Ledger(Report::SharedViews(writer.shared_views())));
         report(Event::Ledger(Report::Loading(ledger.inspected_load())));
     }
     Ok(stored)

@@ -101,6 +101,11 @@ pub trait SinkState: std::fmt::Debug + Send + Sync {
         None
     }
 
+    /// Replaces the [stored result](Self::last_comparison), or removes it. May block.
+    fn store_comparison(&self, result: Option<&Verification>) {
+        let _ = result;
+    }
+
     /// Tells other processes that the holder with `epoch` is at work. May block.
     fn renew_claim(&self, epoch: u64) {
         let _ = epoch;

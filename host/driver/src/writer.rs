@@ -9,6 +9,7 @@
 //!
 //! Workers and commands access their sink only through a [`Writer`], which never exposes it.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use mz_sink_compare::verification::Verification;
@@ -18,7 +19,7 @@ use mz_sink_protocol::checkpoint::Checkpoint;
 use mz_sink_protocol::delivery::DeliveryMode;
 use mz_sink_protocol::evolution::SchemaPolicy;
 use mz_sink_protocol::ledger::{self, BucketSums, Report, Status, SumRequest};
-use mz_sink_protocol::other_rows::Objection;
+use mz_sink_protocol::other_rows;
 use mz_sink_protocol::owner::{Claim, Claimed, Origin, Owner};
 use mz_sink_protocol::renewal::epoch_of;
 use mz_sink_protocol::session::{SessionConfig, SessionError, Write};
@@ -29,7 +30,7 @@ use crate::batch::Prepare;
 use crate::delivery::{Delivery, RowOrigin};
 use crate::disk::blocking;
 use crate::ledger::Ledger;
-use crate::other_rows::objections;
+use crate::other_rows::{Leftovers, cleared_views, refusals};
 use crate::sink::{Meter, Page, ReadBack, Retire, Sink};
 use crate::state::{Identity, Intent, Opening, SinkState};
 
@@ -81,6 +82,8 @@ pub(crate) struct Writer<'a, S> {
     /// A worker must set this, because the default comes from [`SinkState`], which not every sink has.
     pub(crate) policy: SchemaPolicy,
     pub(crate) ledger: Option<Ledger>,
+    /// The ledger of a sink that needs one only once it reports a shared table.
+    unused_ledger: Option<Ledger>,
     /// The views of the last successful [`Self::open`].
     views: Vec<View>,
     intent: Intent,
@@ -95,7 +98,8 @@ pub(crate) struct Writer<'a, S> {
 }
 
 impl<'a, S: Sink> Writer<'a, S> {
-    pub(crate) fn new(sink: &'a mut S, ledger: Option<Ledger>) -> Self {
+    pub(crate) fn new(sink: &'a mut S, mut ledger: Option<Ledger>) -> Self {
+        let unused_ledger = ledger.take_if(|ledger| ledger.is_for_shared_tables);
         let state = sink.hooks().state;
         let policy = state.as_ref().map(|state| &state.spec().settings().schema);
         Self {
@@ -103,6 +107,7 @@ impl<'a, S: Sink> Writer<'a, S> {
             state,
             sink,
             ledger,
+            unused_ledger,
             views: Vec::new(),
             intent: Intent::Read,
             origin: Origin::default(),
@@ -182,7 +187,20 @@ impl<'a, S: Sink> Writer<'a, S> {
         let stored = self.sink.open(views).await?;
         self.views = views.to_vec();
         self.has_checked_target = false;
+        if self.unused_ledger.is_some() && !self.shared_views().is_empty() {
+            self.ledger = self.unused_ledger.take();
+        }
         Ok(stored)
+    }
+
+    /// Returns the indexes of the views whose tables the sink has reported as shared.
+    pub(crate) fn shared_views(&self) -> BTreeSet<u32> {
+        let names = self.sink.hooks().shared_views;
+        let views = self.views.iter().zip(0..);
+        views
+            .filter(|(view, _)| !view.key.is_empty() && names.contains(&view.name))
+            .map(|(_, index)| index)
+            .collect()
     }
 
     pub(crate) async fn reopen(&mut self) -> Result<Option<String>, SinkError> {
@@ -332,10 +350,25 @@ impl<'a, S: Sink> Writer<'a, S> {
         prepare: &Prepare,
     ) -> Result<(), WriteError> {
         let (expected, next) = (write.expected.as_deref(), &*write.next);
-        if self.intent == Intent::Run && !self.has_checked_target {
+        let is_claim = self.intent == Intent::Run && !self.has_checked_target;
+        if is_claim {
             self.check_target(expected, next).await?;
         }
-        self.observe(expected).await?;
+        if self.policy.has_unknown_writers()
+            && prepare.envelope == Envelope::Diff
+            && write.info.generation > 1
+            && !is_comparison_only(origin)
+            && let Some(view) = write.spared.first()
+        {
+            let message = other_rows::needs_clearing(&write.views[*view as usize].name);
+            return Err(SessionError::OtherRows(message.into()).into());
+        }
+        let state = self.state.clone();
+        let leftovers = Leftovers {
+            state: state.as_deref(),
+            progress: &prepare.progress,
+        };
+        self.observe(expected, &leftovers).await?;
         let mut unstamped = None;
         if let Some(ledger) = &mut self.ledger {
             unstamped = ledger.load_unstamped().await;
@@ -347,14 +380,23 @@ impl<'a, S: Sink> Writer<'a, S> {
             sink: &mut *self.sink,
             sink_id: (self.identity.as_ref()).map(|identity| display(&*identity.stamp.sink_id)),
             ledger: self.ledger.as_mut(),
+            leftovers: &leftovers,
             origin,
             write,
             prepare,
         };
         delivery.run().await?;
-        self.observe(Some(next)).await?;
+        self.observe(Some(next), &leftovers).await?;
         if let Some((ledger, loaded)) = self.ledger.as_mut().zip(unstamped) {
             ledger.restamp(loaded).await;
+        }
+        if let RowOrigin::Batch { plan, .. } = origin
+            && self.policy.leased_target().is_some()
+        {
+            leftovers.remove(cleared_views(write, plan));
+            if is_claim {
+                self.review_leftovers(write, prepare, &leftovers).await;
+            }
         }
         Ok(())
     }
@@ -364,27 +406,61 @@ impl<'a, S: Sink> Writer<'a, S> {
     async fn check_target(&mut self, stored: Option<&str>, claim: &str) -> Result<(), WriteError> {
         let policy = &self.policy;
         let was_shared = self.ledger.as_ref().is_some_and(|ledger| ledger.was_shared);
-        if was_shared && policy.other_rows.is_none() {
+        if was_shared && policy.has_unknown_writers() {
             return Err(SessionError::from(CatalogError::SharedTarget).into());
         }
         let identity = self.identity.as_ref();
-        let sink_id = identity.map(|identity| display(&identity.stamp.sink_id));
-        for objection in objections(self.sink, policy, &self.views, stored, Some(claim)).await? {
-            match objection {
-                Objection::Warning(message) => tracing::warn!(message = message.logged(), sink_id),
-                Objection::Refusal(message) => {
-                    return Err(SessionError::OtherRows(message.into()).into());
-                }
-            }
+        let has_predecessor =
+            stored.is_none() && identity.is_some_and(|identity| identity.claim.needs_snapshot);
+        let views = &self.views;
+        let refusals = refusals(
+            self.sink,
+            policy,
+            views,
+            stored,
+            Some(claim),
+            has_predecessor,
+        )
+        .await?;
+        if let Some(message) = refusals.into_iter().next() {
+            return Err(SessionError::OtherRows(message.into()).into());
         }
         self.has_checked_target = true;
         Ok(())
     }
 
+    /// Updates the record of leftovers after a worker's `claim` of a leased sink.
+    async fn review_leftovers(
+        &mut self,
+        claim: &Write,
+        prepare: &Prepare,
+        leftovers: &Leftovers<'_>,
+    ) {
+        if self.policy.shares_target() {
+            // The operator has declared that extra rows are not the sink's concern.
+            return leftovers.remove(&self.views);
+        }
+        let is_first_load = self.policy.has_unknown_writers()
+            && prepare.envelope == Envelope::Upsert
+            && other_rows::is_first_load(&claim.next);
+        let Some(ledger) = self.ledger.as_mut() else {
+            return;
+        };
+        // Every claim before the first commit leaves a ledger. If there is none after such a claim,
+        // it was lost, and with it the keys of the interrupted snapshot.
+        if is_first_load && ledger.create().await && claim.expected.is_some() {
+            leftovers.add(self.views.iter().map(|view| view.name.clone()).collect());
+        }
+    }
+
     /// Updates the host's state and the ledger once the checkpoint `stored` is known to be
     /// committed. If a write's outcome is unknown, the update is deferred until just before the
     /// next write.
-    async fn observe(&mut self, stored: Option<&str>) -> Result<(), SessionError> {
+    async fn observe(
+        &mut self,
+        stored: Option<&str>,
+        leftovers: &Leftovers<'_>,
+    ) -> Result<(), SessionError> {
         if let (Some(state), Some(Identity { claim, .. })) = (&self.state, &mut self.identity) {
             if !self.has_adopted_state {
                 // Always call `reserve` the first time, because a different ledger or dead-letter
@@ -402,6 +478,11 @@ impl<'a, S: Sink> Writer<'a, S> {
             let is_due =
                 claim.needs_snapshot && self.has_adopted_state && self.intent == Intent::Run;
             if is_due && stored.is_some_and(|stored| Claimed::of(stored).awaits_snapshot) {
+                let is_first_load = stored.is_some_and(other_rows::is_first_load);
+                if self.policy.has_unknown_writers() && !is_first_load {
+                    // This sink's ledger lacks the keys that the other sink id has written.
+                    leftovers.add(self.views.iter().map(|view| view.name.clone()).collect());
+                }
                 blocking(|| state.snapshot_requested());
                 claim.needs_snapshot = false;
             }
@@ -411,6 +492,12 @@ impl<'a, S: Sink> Writer<'a, S> {
         }
         Ok(())
     }
+}
+
+/// Whether a write's snapshots are only compared with the ledger or recorded in it.
+fn is_comparison_only(origin: RowOrigin<'_>) -> bool {
+    matches!(origin, RowOrigin::Batch { plan: Some(plan), .. }
+        if plan.mode == ledger::Mode::Rebuild || !plan.resync_of.is_empty())
 }
 
 impl<S: ReadBack> Writer<'_, S> {

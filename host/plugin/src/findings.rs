@@ -17,6 +17,10 @@ use crate::text::clean;
 /// The field that makes a log line a finding. Its value is SQL that fixes the problem, or empty.
 pub(crate) const FINDING: &str = "mz:finding";
 
+/// The field with which `open` reports that other writers may have rows in the table of a view. Its
+/// value is the view's name.
+pub(crate) const SHARED_VIEW: &str = "mz:shared-view";
+
 const MAX_FINDINGS: usize = 500;
 const MAX_SQL_BYTES: usize = 8 << 10;
 
@@ -40,6 +44,10 @@ struct Lists {
     pending: Vec<SinkFinding>,
     /// The findings of `open` and of the calls since.
     current: Vec<SinkFinding>,
+    /// The shared views that the running call has reported.
+    pending_shared: Vec<String>,
+    /// The shared views that `open` has reported.
+    shared: Vec<String>,
 }
 
 /// The findings of one sink. Clones share them.
@@ -69,9 +77,23 @@ impl FindingLog {
         });
     }
 
+    pub(crate) fn add_shared_view(&self, name: &str) {
+        let names = &mut lock(&self.0).pending_shared;
+        if names.len() < MAX_FINDINGS && name.len() <= MAX_SQL_BYTES {
+            names.push(name.into());
+        }
+    }
+
     /// Takes over the findings of a call that has ended. Those of `open` replace all earlier ones.
     pub(crate) fn end_call(&self, is_open: bool, error: Option<&SinkError>) {
-        let Lists { pending, current } = &mut *lock(&self.0);
+        let lists = &mut *lock(&self.0);
+        let shared = std::mem::take(&mut lists.pending_shared);
+        if is_open {
+            lists.shared = shared;
+        }
+        let Lists {
+            pending, current, ..
+        } = lists;
         let found = std::mem::take(pending);
         let mut earlier = Vec::new();
         if is_open {
@@ -106,6 +128,11 @@ impl SinkFindings {
     /// Returns the findings in the order in which the sink has reported them.
     pub fn all(&self) -> Vec<SinkFinding> {
         lock(&self.0.findings.0).current.clone()
+    }
+
+    /// Returns the names of the views that the sink reported as shared when it was last opened.
+    pub fn shared_views(&self) -> Vec<String> {
+        lock(&self.0.findings.0).shared.clone()
     }
 
     /// Logs the warnings that have not been shown yet.

@@ -29,6 +29,7 @@ pub async fn request_snapshot(
     const FIRST_AGAIN: &str = "nothing is committed in the target yet, so the sink takes its first \
                                snapshot again when it is started";
     let policy = schema_policy(&deployment.config, &deployment.inspection);
+    let guarantee = deployment.inspection.guarantee;
     // If nothing is committed yet, a snapshot is already pending, so succeed without writing. This
     // case must not fail, because error messages recommend requesting a snapshot even if the first
     // snapshot has failed.
@@ -38,10 +39,16 @@ pub async fn request_snapshot(
         let ends_sharing = views.is_empty() && other_rows::accept_replace(&mut found, &policy);
         other_rows::admit(&found, &policy)?;
         let restarts_first = found.frontier.is_none() && !ends_sharing;
-        let requested = match accept_changes(&found, &configured, views, operator()) {
-            Err(SteerError::NothingCommitted) if ends_sharing => Ok(operator().reclaim(found)),
+        let mut requested = match accept_changes(&found, &configured, views, operator()) {
+            // An interrupted first snapshot has left rows too.
+            Err(SteerError::NothingCommitted) if ends_sharing || policy.has_unknown_writers() => {
+                Ok(operator().reclaim(found))
+            }
             requested => requested,
         };
+        if let Ok(requested) = &mut requested {
+            other_rows::allow_replace(requested, views, &policy, guarantee);
+        }
         let is_known = |name: &String| configured.iter().any(|view| view.name == *name);
         let is_uncommitted = matches!(requested, Err(SteerError::NothingCommitted));
         is_pending.store(
@@ -55,6 +62,9 @@ pub async fn request_snapshot(
     });
     match asked.await {
         Err(_) if is_pending.load(Ordering::Relaxed) => Ok(FIRST_AGAIN.into()),
+        Ok(_) if is_first.load(Ordering::Relaxed) && policy.has_unknown_writers() => {
+            Ok(format!("{FIRST_AGAIN}. {}", snapshot_effect(deployment)))
+        }
         Ok(_) if is_first.load(Ordering::Relaxed) => Ok(FIRST_AGAIN.into()),
         asked => Ok(snapshot_summary(deployment, &asked?)),
     }
@@ -67,9 +77,13 @@ pub async fn request_snapshot(
 /// Returns an error if there is no checkpoint or it cannot be written.
 #[doc(hidden)]
 pub async fn accept_environment(deployment: &Deployment) -> Result<String, Failure> {
+    let policy = schema_policy(&deployment.config, &deployment.inspection);
+    let guarantee = deployment.inspection.guarantee;
     let asked = update_with(deployment, true, |stored, configured| {
         let found = parse(deployment, stored)?;
-        steer::accept_environment(&found, &configured, operator())
+        let mut requested = steer::accept_environment(&found, &configured, operator())?;
+        other_rows::allow_replace(&mut requested, &[], &policy, guarantee);
+        Ok(requested)
     });
     Ok(snapshot_summary(deployment, &asked.await?))
 }
@@ -165,7 +179,7 @@ async fn update_with(
     })
 }
 
-/// Returns an explanation, for the operator, of what a new snapshot does to the target.
+/// Returns an explanation, for the operator, of what `resnapshot` does to the target.
 pub fn snapshot_effect(deployment: &Deployment) -> &'static str {
     match deployment.inspection.guarantee {
         Guarantee::AtLeastOnce
@@ -186,10 +200,26 @@ pub fn snapshot_effect(deployment: &Deployment) -> &'static str {
              rows that have left the view."
         }
         _ if deployment.mode.is_leased() => {
-            "Its rows replace those in the target, which can be incomplete until the snapshot \
-             finishes. If the sink has `clear`, this also deletes the rows of other writers."
+            "If the sink has `clear`, this first deletes every row in the target, including the rows \
+             of other writers. The target is incomplete until the snapshot finishes."
+        }
+        Guarantee::Transactional => {
+            "Its rows replace all rows in the target, including the rows of other writers. The old \
+             rows remain until the snapshot finishes."
         }
         _ => "Its rows replace those in the target, which remain until the snapshot finishes.",
+    }
+}
+
+/// Like [`snapshot_effect`], for `checkpoint reset`.
+pub fn reset_effect(deployment: &Deployment) -> &'static str {
+    if deployment.has_unknown_writers() {
+        "The sink writes every row again, and deletes only those of its own rows that have left the \
+         view."
+    } else if deployment.inspection.guarantee == Guarantee::Transactional {
+        "Its rows replace those in the target, which remain until the snapshot finishes."
+    } else {
+        snapshot_effect(deployment)
     }
 }
 

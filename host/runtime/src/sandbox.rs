@@ -84,6 +84,7 @@ impl mz_sink_driver::Sink for Sandboxed {
         let usage = self.0.usage();
         Hooks {
             gate: Some(Arc::new(move |deadline| usage.set_deadline(deadline))),
+            shared_views: self.0.findings().shared_views(),
             ..hooks
         }
     }
@@ -93,13 +94,7 @@ impl mz_sink_driver::Sink for Sandboxed {
         for _ in 0..MAX_EMPTY_PAGES {
             let page = match self.rows(view, after, PROBE_ROWS).await {
                 Ok(Some(page)) => page,
-                Ok(None) => {
-                    let can_clear = self
-                        .belongings()
-                        .await?
-                        .is_some_and(|found| !found.is_empty());
-                    return Ok(Occupancy::Unknown { can_clear });
-                }
+                Ok(None) => return Ok(Occupancy::Unknown),
                 Err(SinkError::Permanent(failure)) if NOT_FOUND.contains(&&*failure.code) => {
                     return Ok(Occupancy::Empty);
                 }

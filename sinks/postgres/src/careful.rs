@@ -190,7 +190,8 @@ impl<T: Transaction, B: Batch> Attempt<'_, T, B> {
             let table = &self.tables[view];
             if staging::is_empty(&mut self.work, table, is_first)? {
                 self.empty.insert(view);
-            } else {
+            } else if !self.batch.is_resync(view) {
+                // In a resync, the host names the rows to delete.
                 snapshots.insert(view, KeySet::new(table, view));
             }
         }

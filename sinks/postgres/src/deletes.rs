@@ -90,18 +90,56 @@ impl<'t> Deletes<'t> {
         staged: Option<String>,
     ) -> Result<(), Stop> {
         let table = &self.tables[view];
+        let mut params = Vec::new();
+        let absent = absent(&keys, staged.as_deref(), &mut params) + " AND " + RESTORE;
+        let (name, live) = (&table.own_rows, table.and_is_live());
+        if table.is_shared {
+            let sql = format!("SELECT count(*)::text FROM {name} AS t WHERE {absent}{live}");
+            work.push(by_hash())?;
+            let params = params.clone();
+            let counted = work.run(Statement { sql, params })?;
+            if let Some(rows) = counted.text().filter(|rows| *rows != "0") {
+                work.unmatched.insert(table.sql.clone(), rows.into());
+            }
+        }
         if !table.children.is_empty() {
             self.pending.insert(view, Selection::Except(keys, staged));
             return Ok(());
         }
-        let mut params = Vec::new();
-        let absent = absent(&keys, staged.as_deref(), &mut params) + " AND " + RESTORE;
-        let (name, live) = (&table.own_rows, table.and_is_live());
         let sql = match table.set_deleted() {
             Some(set) => format!("UPDATE {name} AS t {set} WHERE {absent}{live}"),
             None => format!("DELETE FROM {name} AS t WHERE {absent}"),
         };
         work.extend([by_hash(), Statement { sql, params }])
+    }
+
+    /// Like [`Self::remove`], for the rows with these `keys`, which a snapshot has collected.
+    pub fn remove_keys<T: Transaction>(
+        &mut self,
+        work: &mut Work<T>,
+        view: usize,
+        keys: KeySet<'t>,
+    ) -> Result<(), Stop> {
+        let table = &self.tables[view];
+        if keys.is_empty() {
+            return Ok(());
+        }
+        if !table.children.is_empty() {
+            self.pending.insert(view, Selection::Only(keys));
+            return Ok(());
+        }
+        let name = &table.own_rows;
+        for matches in table.joins() {
+            let mut params = Vec::new();
+            let keys = keys.relation(&mut params);
+            let condition = format!("{matches} AND {RESTORE}{}", table.and_is_live());
+            let sql = match table.set_deleted() {
+                Some(set) => format!("UPDATE {name} AS t {set} FROM {keys} WHERE {condition}"),
+                None => format!("DELETE FROM {name} AS t USING {keys} WHERE {condition}"),
+            };
+            work.extend([by_hash(), Statement { sql, params }])?;
+        }
+        Ok(())
     }
 
     /// Whether the waiting rows are found by joins of their whole tables. A statement has only one way.

@@ -9,9 +9,8 @@ use mz_sink_guest::{Batch, Chunk, Error};
 
 use crate::bulk::BulkWriter;
 use crate::deletes::{Blocked, Deletes};
-use crate::key_set::KeySet;
 use crate::rejected::reject;
-use crate::staging::{self, PIECE, Staging};
+use crate::staging::{self, PIECE, Staging, Sweep};
 use crate::table::Table;
 use crate::validate;
 use crate::work::{Stop, Work};
@@ -33,7 +32,7 @@ pub(crate) fn write<T: Transaction, B: Batch>(
         match &table.ddl {
             Some(ddl) if ddl.lock.is_some() => {
                 let staged = Staging::create(work, table, view)?;
-                altered.insert(view, (ddl, staged, KeySet::new(table, view)));
+                altered.insert(view, (ddl, staged, Sweep::new(batch, table, view)));
                 replaced.remove(&view);
             }
             Some(ddl) => work.alter(ddl)?,
@@ -45,12 +44,12 @@ pub(crate) fn write<T: Transaction, B: Batch>(
         let view = chunk.view();
         let table = &tables[view];
         work.changed.entry(view).or_default();
-        if let Some((_, staged, stale)) = altered.get_mut(&view) {
+        if let Some((_, staged, sweep)) = altered.get_mut(&view) {
             if from > 0 {
                 let message = "the snapshot of a changed view has several timestamps";
                 return Err(Error::permanent("malformed-batch", message).into());
             }
-            next = staged.load(work, batch, chunk, stale)?;
+            next = staged.load(work, batch, chunk, sweep)?;
             continue;
         }
         if replaced.remove(&view) {
@@ -82,8 +81,8 @@ pub(crate) fn write<T: Transaction, B: Batch>(
     for (ddl, ..) in altered.values() {
         work.alter_after_rows(ddl)?;
     }
-    for (view, (_, staged, stale)) in altered {
-        deletes.retain(work, view, stale, Some(staged.name.clone()))?;
+    for (view, (_, staged, sweep)) in altered {
+        sweep.run(work, &mut deletes, view, Some(&staged))?;
         staged.write_different(work)?;
     }
     let blocked = deletes.run(work)?;
@@ -95,7 +94,7 @@ fn pull<B: Batch>(batch: &mut B) -> Result<Option<(Chunk, usize)>, Stop> {
     Ok(batch.next(PIECE)?.map(|chunk| (chunk, 0)))
 }
 
-/// Replaces all rows of a table by the snapshot that begins with `first`.
+/// Replaces the rows of a table by the snapshot that begins with `first`.
 fn replace<'t, T: Transaction, B: Batch>(
     work: &mut Work<T>,
     deletes: &mut Deletes<'t>,
@@ -108,19 +107,19 @@ fn replace<'t, T: Transaction, B: Batch>(
     let is_empty = staging::is_empty(work, table, is_first)?;
     let is_rewritten = table.is_counted && table.soft_delete.is_none();
     if !is_empty && (first.is_none() || is_rewritten) {
-        deletes.retain(work, view, KeySet::new(table, view), None)?;
+        Sweep::new(batch, table, view).run(work, deletes, view, None)?;
     }
     let Some(first) = first else {
         return Ok(None);
     };
-    let mut stale = KeySet::new(table, view);
     if is_empty || is_rewritten {
         let into = format!("{} ({})", table.sql, table.names(0..table.columns.len()));
-        return staging::copy(work, batch, table, &into, first, &mut stale);
+        return staging::copy(work, batch, table, &into, first, &mut Sweep::Nothing);
     }
     let staged = Staging::create(work, table, view)?;
-    let next = staged.load(work, batch, first, &mut stale)?;
-    deletes.retain(work, view, stale, Some(staged.name.clone()))?;
+    let mut sweep = Sweep::new(batch, table, view);
+    let next = staged.load(work, batch, first, &mut sweep)?;
+    sweep.run(work, deletes, view, Some(&staged))?;
     staged.write_different(work)?;
     Ok(next)
 }

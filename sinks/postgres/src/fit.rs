@@ -20,6 +20,11 @@ use key::{check_key, partitioned_by_others};
 /// The constant column that the host adds as the key of a view with at most one row.
 const SINGLETON_KEY: &str = "mz_singleton";
 
+/// Whether the application may have rows of its own in a table. Only the sink can write counted rows.
+pub(crate) fn is_shared(table: &Table, found: &Relation) -> bool {
+    found.exists() && mark::creator(found).is_none() && !table.is_counted
+}
+
 /// Returns all errors of a table, and notes what its columns and constraints mean for writes.
 pub(crate) fn check(table: &mut Table, view: &View, found: &Relation) -> Vec<Finding> {
     let remedy = format!("set another `name` in [sink.tables.{:?}]", table.view);
@@ -27,6 +32,7 @@ pub(crate) fn check(table: &mut Table, view: &View, found: &Relation) -> Vec<Fin
     if !matches!(found.kind, 'r' | 'p') {
         return findings;
     }
+    table.is_shared = is_shared(table, found);
     if found.is_inherited {
         table.own_rows = format!("ONLY {}", table.sql);
     }

@@ -53,9 +53,18 @@ impl<'t> KeySet<'t> {
         }
     }
 
+    pub fn is_empty(&self) -> bool {
+        self.null_patterns.is_empty()
+    }
+
+    /// Whether the keys take too much memory.
+    pub fn is_full(&self) -> bool {
+        self.arrays.iter().map(Vec::len).sum::<usize>() >= MAX_BYTES
+    }
+
     /// Moves the keys to the server if they take too much memory.
     pub fn spill<T: Transaction>(&mut self, work: &mut Work<T>) -> Result<(), Stop> {
-        if self.arrays.iter().map(Vec::len).sum::<usize>() < MAX_BYTES {
+        if !self.is_full() {
             return Ok(());
         }
         let mut params = Vec::new();

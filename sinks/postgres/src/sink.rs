@@ -19,7 +19,7 @@ use crate::occupancy::Occupancy;
 use crate::schema_change::Ddl;
 use crate::table::Table;
 use crate::work::{Stop, Work};
-use crate::{bulk, careful, fast, ownership, prepare, refusal, schema_change};
+use crate::{bulk, careful, fast, fit, ownership, prepare, refusal, schema_change};
 
 /// How often one write starts again because others have altered a table.
 const MAX_RELOADS: usize = 3;
@@ -106,6 +106,7 @@ impl<H: Postgres + Log> Sink for TableSink<H> {
                 sink.report_findings(true);
             }
         })?;
+        sink.report_shared_tables();
         let gone = (0..sink.views.len())
             .find(|at| !sink.relations[*at].exists() && sink.is_current(*at, stored.as_deref()))
             .map(|at| prepare::gone(&sink.tables[at]));
@@ -150,6 +151,18 @@ impl<H: Postgres + Log> Sink for TableSink<H> {
 }
 
 impl<H: Postgres + Log> TableSink<H> {
+    /// Tells the host which tables may have rows of the application, so that it records the keys that the
+    /// sink writes.
+    fn report_shared_tables(&self) {
+        for (table, found) in self.tables.iter().zip(&self.relations) {
+            if fit::is_shared(table, found) {
+                let fields = [("mz:shared-view", table.view.as_str())];
+                let message = "the sink has not created this view's table";
+                self.host.log(Level::Debug, message, &fields);
+            }
+        }
+    }
+
     /// Prepares the tables and writes a batch, and begins again whenever a table has changed.
     fn try_write<B: Batch>(&mut self, batch: &mut B, expected: Option<&str>, next: &str) -> Result {
         let info = batch.info();
@@ -308,7 +321,14 @@ impl<H: Postgres + Log> TableSink<H> {
         };
         self.unmark_repaired(&mut work, next)?;
         let warnings = std::mem::take(&mut work.warnings);
+        let unmatched = std::mem::take(&mut work.unmatched);
         work.commit()?;
+        for (table, rows) in unmatched {
+            let message = "a snapshot has removed the rows that its view lacks from a table that the \
+                           sink has not created, including any rows of the application";
+            let fields = [("table", table.as_str()), ("rows", rows.as_str())];
+            self.host.log(Level::Info, message, &fields);
+        }
         self.occupancy = record.map(|tables| (next.to_owned(), tables));
         if self.checkpoint.has_occupancy && ownership::has_data(info) {
             self.unrecorded_writes = 0;

@@ -9,6 +9,7 @@ use crate::binary;
 use crate::cell::Cells;
 use crate::changes::Change;
 use crate::config::OnExisting;
+use crate::deletes::Deletes;
 use crate::key_set::KeySet;
 use crate::lookup::{RESTORE, by_hash};
 use crate::rejected::reject;
@@ -51,7 +52,47 @@ pub(crate) fn not_empty(table: &Table) -> Error {
     Error::permanent("table-not-empty", message)
 }
 
-/// Copies the snapshot of a view into a table, from the pulled chunk on, and adds to the `stale` keys.
+/// Which of a table's earlier rows a snapshot deletes.
+pub(crate) enum Sweep<'t> {
+    /// None, because the table is empty.
+    Nothing,
+    /// All rows that the snapshot lacks, except the stale ones with these keys.
+    AllExcept(KeySet<'t>),
+    /// Only the rows with these keys. The host has added a delete for each key that the sink has
+    /// written and that the view no longer has, so the application's rows stay.
+    Only(KeySet<'t>),
+}
+
+impl<'t> Sweep<'t> {
+    /// The sweep of a table that has rows.
+    pub fn new(batch: &impl Batch, table: &'t Table, view: usize) -> Self {
+        let keys = KeySet::new(table, view);
+        if batch.is_resync(view) {
+            Self::Only(keys)
+        } else {
+            Self::AllExcept(keys)
+        }
+    }
+
+    /// Deletes the rows. `staged` is the table with the snapshot's rows, if it has any.
+    pub fn run<T: Transaction>(
+        self,
+        work: &mut Work<T>,
+        deletes: &mut Deletes<'t>,
+        view: usize,
+        staged: Option<&Staging<'_>>,
+    ) -> Result<(), Stop> {
+        match self {
+            Self::Nothing => Ok(()),
+            Self::AllExcept(stale) => {
+                deletes.retain(work, view, stale, staged.map(|staged| staged.name.clone()))
+            }
+            Self::Only(gone) => deletes.remove_keys(work, view, gone),
+        }
+    }
+}
+
+/// Copies the snapshot of a view into a table, from the pulled chunk on, and adds keys to the `sweep`.
 /// Returns the first chunk with rows that do not belong to it, and the first of these rows.
 pub(crate) fn copy<T: Transaction, B: Batch>(
     work: &mut Work<T>,
@@ -59,7 +100,7 @@ pub(crate) fn copy<T: Transaction, B: Batch>(
     table: &Table,
     into: &str,
     first: Chunk,
-    stale: &mut KeySet<'_>,
+    sweep: &mut Sweep<'_>,
 ) -> Result<Option<(Chunk, usize)>, Stop> {
     let binary = binary::Rows::new(table);
     let mut buffer = Vec::with_capacity(COPIED_AT_ONCE * 2);
@@ -88,7 +129,15 @@ pub(crate) fn copy<T: Transaction, B: Batch>(
         }
         let changes = validate::changes(work, table, chunk, 0..end, false)?;
         reject(batch, table, chunk, &changes.refused)?;
-        stale.extend(chunk, &changes.stale);
+        let mut full_keys = None;
+        match &mut *sweep {
+            Sweep::Nothing => {}
+            Sweep::AllExcept(stale) => stale.extend(chunk, &changes.stale),
+            Sweep::Only(gone) => {
+                gone.extend(chunk, &changes.gone);
+                full_keys = gone.is_full().then_some(gone);
+            }
+        }
         let stream = match running.take() {
             Some(stream) => stream,
             None => {
@@ -110,11 +159,14 @@ pub(crate) fn copy<T: Transaction, B: Batch>(
                 buffer.clear();
             }
         }
-        // The checks of the next chunk cannot run during a COPY.
-        if has_checks {
+        // No other statement can run during a COPY, such as the checks of the next chunk.
+        if has_checks || full_keys.is_some() {
             stored += finish(stream, &mut buffer)?;
         } else {
             running = Some(stream);
+        }
+        if let Some(keys) = full_keys {
+            keys.spill(work)?;
         }
         if end < chunk.len() {
             next = next.map(|(chunk, _)| (chunk, end));
@@ -166,10 +218,10 @@ impl<'t> Staging<'t> {
         work: &mut Work<T>,
         batch: &mut B,
         first: Chunk,
-        stale: &mut KeySet<'_>,
+        sweep: &mut Sweep<'_>,
     ) -> Result<Option<(Chunk, usize)>, Stop> {
         let (table, name) = (self.table, &self.name);
-        let next = copy(work, batch, table, name, first, stale)?;
+        let next = copy(work, batch, table, name, first, sweep)?;
         // Autovacuum does not analyze temporary tables, and the planner needs the statistics.
         work.push(Statement::new(format!("ANALYZE {name}")))?;
         Ok(next)

@@ -57,6 +57,8 @@ pub(crate) struct Table {
     pub null_key: Option<NullKey>,
     /// Whether the view has no key, so that equal rows are counted.
     pub is_counted: bool,
+    /// Whether no sink has created the table, so that the application may have rows in it.
+    pub is_shared: bool,
     /// Set if rows are marked instead of deleted. The column is not among `columns`.
     pub soft_delete: Option<SoftDelete>,
     /// See [`OnNul::Replace`].

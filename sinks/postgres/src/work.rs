@@ -77,6 +77,8 @@ pub(crate) struct Work<T> {
     pub changed: BTreeMap<usize, bool>,
     /// The warnings about the rows that the transaction has written.
     pub warnings: BTreeSet<String>,
+    /// For each shared table that a snapshot replaces, the number of its rows that the view lacks.
+    pub unmatched: BTreeMap<String, String>,
 }
 
 impl<T: Transaction> Work<T> {
@@ -96,6 +98,7 @@ impl<T: Transaction> Work<T> {
             is_attempt: false,
             changed: BTreeMap::new(),
             warnings: BTreeSet::new(),
+            unmatched: BTreeMap::new(),
         }
     }
 

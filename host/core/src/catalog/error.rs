@@ -119,6 +119,13 @@ pub enum CatalogError {
         /// The columns that differ.
         difference: String,
     },
+    /// The object's key has changed, and the sink may not clear its target without an operator.
+    KeyOutdatesRecords {
+        /// The full name of the object.
+        object: String,
+        /// The columns that differ.
+        difference: String,
+    },
     /// The target's rows were written with different sink settings.
     SettingsChanged {
         /// The name of the view.

@@ -193,6 +193,14 @@ impl CatalogError {
                  declare that it follows schema changes"
             ))
             .advise_with("upgrade it, or migrate its target and run {}", [resnapshot()]),
+            Self::KeyOutdatesRecords { object, difference } => Message::new(format!(
+                "the key of {object} has changed ({difference}), and only clearing the target removes \
+                 the records of the old key"
+            ))
+            .advise_with(
+                "run {}, which also deletes the rows of other writers",
+                [resnapshot()],
+            ),
             Self::SettingsChanged { view, settings } => Message::new(format!(
                 "{settings} changed since the rows of the view {view:?} were written"
             ))

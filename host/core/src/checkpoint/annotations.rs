@@ -31,7 +31,7 @@ pub struct Annotations {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) binding: Option<Binding>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) component: Option<Component>,
+    pub(crate) component: Option<Component>,
     /// The new component name that an operator has accepted as a rename.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) renamed_to: Option<String>,
@@ -88,6 +88,10 @@ pub struct Annotations {
     /// The target that a leased sink has claimed. `None` in checkpoints of older releases.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) target: Option<ClaimedTarget>,
+    /// The views whose next snapshot an operator has allowed to delete the rows of other writers.
+    /// Each value is the digest of a leased sink's target at that time, and is otherwise empty.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) replace: BTreeMap<String, String>,
     /// The most recent gap in the delivered history, which the `status` command shows.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) gap: Option<Gap>,
@@ -144,6 +148,7 @@ impl Annotations {
         next.accepted.retain(|name, _| awaits_snapshot(name));
         next.snapshots.retain(|name, _| is_listed(name));
         next.replayed.retain(|name, _| is_listed(name));
+        next.replace.retain(|name, _| is_listed(name));
         if settings.component.is_some() && settings.component != self.component {
             (next.component, next.renamed_to) = (settings.component.clone(), None);
         }

@@ -13,7 +13,7 @@ const MAX_NAME_CHARS: usize = 128;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Component {
     pub(crate) name: String,
-    guarantee: Guarantee,
+    pub(crate) guarantee: Guarantee,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) leased: bool,
 }

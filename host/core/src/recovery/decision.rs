@@ -65,7 +65,8 @@ pub enum Timing {
 /// this function is called.
 pub fn decide(spec: &SinkSpec, cause: Cause, ledger: LedgerState, timing: Timing) -> Recovery {
     use Recovery::{Resume, Resync, Skip, Snapshot, Stop};
-    let (events, keeps_ledger) = (spec.sends_events(), spec.keeps_ledger());
+    let events = spec.sends_events();
+    let resyncs = spec.resyncs();
     let configured = match spec.settings.on_history_loss {
         OnHistoryLoss::Stall => Stop,
         OnHistoryLoss::Resnapshot => Snapshot,
@@ -75,11 +76,11 @@ pub fn decide(spec: &SinkSpec, cause: Cause, ledger: LedgerState, timing: Timing
         // A keyed target cannot resync while the committed frontier is in the future: its existing
         // rows have later timestamps and would win over the resynced rows. Event sinks can, because
         // events never get future timestamps.
-        LedgerState::Valid if keeps_ledger && (events || timing == Timing::Past) => Resync,
+        LedgerState::Valid if resyncs && (events || timing == Timing::Past) => Resync,
         // In a shared target, a snapshot without the ledger would leave deleted rows behind.
         LedgerState::Invalid if spec.settings.schema.shares_target() => configured,
         _ if !events => Snapshot,
-        LedgerState::Incomparable if keeps_ledger => Stop,
+        LedgerState::Incomparable if resyncs => Stop,
         // For an event sink, a snapshot repeats every row and loses the deletes, so it is never
         // automatic. Follow the operator's `on_history_loss` setting.
         _ => configured,
@@ -94,11 +95,11 @@ pub fn decide(spec: &SinkSpec, cause: Cause, ledger: LedgerState, timing: Timing
         Cause::ViewError if spec.settings.on_view_error == OnViewError::Stall => Stop,
         // A view error must not lead to `Skip`: `skip-to-now` only permits losing changes that have
         // expired or never existed.
-        Cause::ViewError if keeps_ledger && resync != Skip => resync,
+        Cause::ViewError if resyncs && resync != Skip => resync,
         // A keyed target can change its columns or stored settings only through a snapshot.
         Cause::Reshaped | Cause::Altered if !events => Snapshot,
         Cause::Altered if !spec.declares(Keyword::StoresState) => Resume,
-        Cause::Swapped | Cause::Reshaped | Cause::Altered if events && !keeps_ledger => Resume,
+        Cause::Swapped | Cause::Reshaped | Cause::Altered if events && !resyncs => Resume,
         Cause::Swapped | Cause::Reshaped | Cause::Altered | Cause::Interrupted => resync,
         Cause::Rewound if events && resync == Resync => Resync,
         Cause::Requested | Cause::ViewError | Cause::Rewound => Snapshot,

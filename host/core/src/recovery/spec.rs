@@ -150,7 +150,18 @@ impl SinkSpec {
         self.keywords.contains(&keyword)
     }
 
+    /// Returns whether the sink always keeps a ledger, either for resyncs or to know its own rows.
     pub fn keeps_ledger(&self) -> bool {
+        self.resyncs() || self.settings.schema.spares_other_rows()
+    }
+
+    /// Returns whether the sink keeps a ledger, at least once it has reported a shared table.
+    pub fn may_keep_ledger(&self) -> bool {
+        self.keeps_ledger() || self.guarantee == Guarantee::Transactional
+    }
+
+    /// Returns whether the sink can close a gap by sending only the difference from its ledger.
+    pub fn resyncs(&self) -> bool {
         matches!(self.strategy, Strategy::Resync | Strategy::ResyncChanges)
     }
 

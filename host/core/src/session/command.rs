@@ -276,6 +276,9 @@ pub struct Write {
     pub segments: Vec<Segment>,
     /// Whether to keep only the last change per key.
     pub net: bool,
+    /// The views in `info.snapshot_of` whose snapshots must spare the rows of other writers, and so
+    /// may delete only the keys in the ledger.
+    pub spared: Vec<u32>,
     /// The checkpoint text that the target must currently hold for the write to apply. `None` means
     /// that it must have no checkpoint.
     pub expected: Option<String>,

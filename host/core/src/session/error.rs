@@ -199,6 +199,7 @@ impl SessionError {
                 | CatalogError::SchemaChangePending { .. }
                 | CatalogError::Narrowed { .. }
                 | CatalogError::DeclaredColumns { .. }
+                | CatalogError::KeyOutdatesRecords { .. }
                 | CatalogError::CannotFollow { .. } => "schema-mismatch",
                 CatalogError::SettingsChanged { .. }
                 | CatalogError::SettingsChangedInViews { .. }

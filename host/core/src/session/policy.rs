@@ -134,7 +134,7 @@ impl From<SinkSpec> for SourcePolicy {
             stream_above: spec.settings.stream_above,
             schema: spec.settings.schema.clone(),
             resyncs,
-            keeps_ledger: spec.keeps_ledger(),
+            keeps_ledger: spec.resyncs(),
             origin: (spec.settings, spec.keywords),
             ..Self::default()
         }

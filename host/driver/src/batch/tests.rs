@@ -83,6 +83,7 @@ fn reader(letters: Arc<RejectedIds>) -> BatchReader {
         },
         segments,
         net: false,
+        spared: Vec::new(),
         expected: None,
         next: String::new(),
         views: [view("a"), view("b")].into(),
@@ -238,6 +239,7 @@ fn netting_leaves_a_large_batch_on_the_disk() {
         views: other.views.clone(),
         segments: segments.collect(),
         net: true,
+        spared: Vec::new(),
         expected: None,
         next: String::new(),
     };

@@ -50,11 +50,13 @@ impl<S: Sink> Delivery<'_, S> {
                     never = renewals => never,
                 };
                 report(prepared);
+                self.leftovers.add(ledger.take_leftovers());
                 return Ok(rows);
             }
             (RowOrigin::Batch { .. }, _) => {
                 if let Some(ledger) = self.ledger.take() {
-                    ledger.warn_of_unrecorded_snapshots(write);
+                    ledger.report_unrecorded_snapshots(write);
+                    self.leftovers.add(ledger.take_leftovers());
                 }
                 &[]
             }

@@ -94,13 +94,15 @@ impl<S: Sink> Delivery<'_, S> {
         sent.and(ended)
     }
 
-    /// Empties the target for the batch's snapshots, unless the ledger knows which rows to delete.
+    /// Empties the target for the batch's snapshots, unless they spare the rows of other writers or
+    /// continue an interrupted load.
     async fn clear(&mut self, batch: &BatchReader) -> Result<(), Error> {
         let (prepare, views) = (self.prepare, &self.write.views);
         let ledger = self.ledger.as_deref();
         let is_continued = ledger.is_some_and(Ledger::continues_load);
         let is_rewritten = ledger.is_some_and(Ledger::rewrites_load);
-        let snapshot_of = batch.info().snapshot_of.clone();
+        let mut snapshot_of = batch.info().snapshot_of.clone();
+        snapshot_of.retain(|view| !self.write.spared.contains(view));
         let must_clear = !(snapshot_of.is_empty() || is_continued || prepare.mode.shares_target());
         if !must_clear || prepare.settled().has_cleared {
             return Ok(());

@@ -125,6 +125,12 @@ pub(crate) struct Ledger {
     mode: DeliveryMode,
     /// Whether the stored ledger marked the target as shared when the sink was last opened.
     pub(crate) was_shared: bool,
+    /// Whether a leased sink's automatic snapshots delete only the keys in this ledger.
+    spares_other_rows: bool,
+    /// Whether the sink needs this ledger only if it reports a shared table.
+    pub(crate) is_for_shared_tables: bool,
+    /// The views whose snapshots cannot delete all rows that have left them.
+    leftovers: Vec<String>,
     /// Identifies the target of a leased sink.
     leased_target: Option<String>,
     pairs_rows: bool,
@@ -163,6 +169,10 @@ impl Ledger {
             pairs_rows: spec.declares(Keyword::PreviousRows),
             never_deletes: spec.declares(Keyword::NeverDeletes),
             was_shared: false,
+            spares_other_rows: spec.settings().schema.spares_other_rows()
+                && config.envelope == Envelope::Upsert,
+            is_for_shared_tables: !spec.keeps_ledger(),
+            leftovers: Vec::new(),
             leased_target: spec.settings().schema.leased_target().map(str::to_owned),
             memory: config.memory_bytes,
             spill: config.spill_bytes,
@@ -192,6 +202,17 @@ impl Ledger {
         if self.log.is_fenced_in() || self.log.fence(Some(loaded)).await.is_ok() {
             self.lacks_stamp = false;
         }
+    }
+
+    /// Stores an empty ledger if there is none, and returns whether that was so. After an error, the
+    /// first batch creates the ledger.
+    pub(crate) async fn create(&mut self) -> bool {
+        let is_absent = matches!(self.load().await, Ok(None));
+        if is_absent {
+            drop(self.log.fence(None).await);
+            self.log.release();
+        }
+        is_absent
     }
 
     /// Compares the ledger with the checkpoint of a sink that was just opened. This changes

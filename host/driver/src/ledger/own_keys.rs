@@ -1,11 +1,12 @@
-//! Limits the ledger of a leased sink to keys that the sink itself wrote to its current target. Any
+//! Limits the ledger to keys that the sink itself wrote to its current target. Any
 //! key in the ledger may later be deleted from the target.
 
 use std::collections::HashSet;
 
 use mz_sink_protocol::ledger::{Mode, Plan, State, Table, Version};
+use mz_sink_protocol::other_rows::has_committed_rows;
 use mz_sink_protocol::session::Write;
-use mz_sink_protocol::types::View;
+use mz_sink_protocol::types::{Envelope, View};
 
 use super::letters::{key_of, letters_of};
 use super::scan::Scan;
@@ -24,6 +25,17 @@ impl Ledger {
             && loads.is_none_or(|(recorded, planned)| recorded.id != planned.id)
     }
 
+    /// Whether the snapshot of `view` in `write` deletes only the keys in this ledger.
+    pub(super) fn spares(&self, write: &Write, view: u32) -> bool {
+        self.envelope == Envelope::Upsert && write.spared.contains(&view)
+    }
+
+    /// Whether `write` needs the recorded keys although it may start a new ledger.
+    pub(super) fn keeps_keys(&self, write: &Write) -> bool {
+        let mut snapshots = write.info.snapshot_of.iter();
+        self.mode.shares_target() || snapshots.any(|view| self.spares(write, *view))
+    }
+
     /// Removes keys from the ledger's tables if it is uncertain that this sink wrote them to its
     /// current target. Returns whether any table was rewritten.
     pub(super) async fn retain_own_keys(
@@ -33,17 +45,18 @@ impl Ledger {
         is_outdated: bool,
         rewrites_load: bool,
     ) -> Result<bool, Error> {
-        if self.mode.shares_target() && is_outdated {
+        if self.keeps_keys(write) && is_outdated {
             self.log.manifest.tables.clear();
         }
         let mut has_rewritten = self.migrate(&write.views).await?;
-        let snapshots = write.info.snapshot_of.iter();
-        let snapshots = snapshots.filter(|view| !plan.resync_of.contains(view));
-        let keeps_keys = rewrites_load || (self.mode.shares_target() && plan.mode != Mode::Rebuild);
-        for index in snapshots.filter(|_| keeps_keys) {
+        for index in &write.info.snapshot_of {
+            let is_spared = self.spares(write, *index) && plan.mode != Mode::Rebuild;
+            if plan.resync_of.contains(index) || !(is_spared || rewrites_load) {
+                continue;
+            }
             let view = &write.views[*index as usize];
             if is_outdated {
-                self.warn_of_leftovers(view, NO_LEDGER);
+                self.report_missing_keys(write, view);
             }
             if let Some(mut table) = self.log.manifest.tables.get(&view.name).cloned() {
                 self.prepare_snapshot(view, &mut table).await?;
@@ -93,8 +106,12 @@ impl Ledger {
         let mut runs = std::mem::take(&mut table.runs);
         if self.log.manifest.targets.get(&view.name) != self.leased_target.as_ref() {
             let cause = "the ledger may describe another target than the settings do";
-            self.warn_of_leftovers(view, cause);
+            self.report_leftovers(view, cause);
             return Ok(());
+        }
+        // A shared target's operator is warned of another key when the view's table is tracked.
+        if self.table(view).is_none() && !runs.is_empty() && !self.mode.shares_target() {
+            self.report_leftovers(view, "the view's key has changed");
         }
         table.runs.extend(self.log.take_marks(&mut runs).await?);
         let doubts = self.log.merge(&runs, Some(0), |_, versions| {
@@ -143,16 +160,38 @@ impl Ledger {
         Ok(())
     }
 
-    /// Warns that deleted rows may remain in a shared target, for each snapshot that is written
-    /// without the ledger.
-    pub(crate) fn warn_of_unrecorded_snapshots(&self, write: &Write) {
-        let snapshots = write.info.snapshot_of.iter();
-        for index in snapshots.filter(|_| self.mode.shares_target()) {
-            self.warn_of_leftovers(&write.views[*index as usize], NO_LEDGER);
+    /// Reports that deleted rows may remain in the target, for each snapshot that spares other rows
+    /// and is written without the ledger.
+    pub(crate) fn report_unrecorded_snapshots(&mut self, write: &Write) {
+        for index in &write.spared {
+            if self.spares(write, *index) {
+                self.report_missing_keys(write, &write.views[*index as usize]);
+            }
         }
     }
 
-    fn warn_of_leftovers(&self, view: &View, cause: &str) {
+    /// Returns the names of the views that were found to have possible leftovers since the last call.
+    pub(crate) fn take_leftovers(&mut self) -> Vec<String> {
+        std::mem::take(&mut self.leftovers)
+    }
+
+    /// Reports the leftovers of a snapshot whose earlier keys are unknown. A new view has none.
+    fn report_missing_keys(&mut self, write: &Write, view: &View) {
+        let has_rows = |stored: &str| has_committed_rows(stored, &view.name);
+        if self.mode.shares_target() || write.expected.as_deref().is_some_and(has_rows) {
+            self.report_leftovers(view, NO_LEDGER);
+        }
+    }
+
+    /// In a shared target, leftovers look like the rows of other writers, so no comparison could end
+    /// their record. They are only logged there. A sink that is not leased replaces its table instead.
+    fn report_leftovers(&mut self, view: &View, cause: &str) {
+        if !self.mode.shares_target() {
+            if self.mode.is_leased() {
+                self.leftovers.push(view.name.clone());
+            }
+            return;
+        }
         tracing::warn!(
             sink_id = %self.sink_id,
             view = %view.name,

@@ -43,6 +43,9 @@ pub(super) struct Pending {
     /// The views whose snapshots are recorded while the sink pulls them, instead of before the
     /// write.
     pub(super) teed: Vec<u32>,
+    /// The views whose snapshots a sink that is not leased must merge into its table. Their rows end
+    /// with a delete for each recorded key that has left the view.
+    pub(super) merged: Vec<u32>,
     pub(super) spool: Spool,
     /// Whether a resync has staged a temporary copy of some buckets, which is deleted after the
     /// commit.
@@ -102,7 +105,7 @@ impl Pending {
         let nets = prepare.mode.shares_target() || (prepare.mode.is_leased() && is_reordered);
         let mut reader = prepare.batch(&rows_of(write, info, segments), write.net || nets)?;
         reader.replace_snapshots(is_replaced);
-        reader.resync_of = self.resync_of();
+        reader.resync_of = [self.resync_of(), self.merged.clone()].concat();
         if prepare.envelope == Envelope::Diff && !plan.resync_of.is_empty() {
             // The resync repeats changes that were in flight. Take their origin from the previous
             // checkpoint, so that their idempotency keys stay the same.

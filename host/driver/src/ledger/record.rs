@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::pin::Pin;
 
 use mz_sink_protocol::batch::BatchInfo;
+use mz_sink_protocol::delivery::DeliveryMode;
 use mz_sink_protocol::ledger::{
     self, Corrupt, Layout, LedgerBug, Mode, Plan, State, Table, Version, has_ledger_bug,
 };
@@ -25,6 +26,7 @@ pub(super) fn rows_of(write: &Write, info: BatchInfo, segments: Vec<Segment>) ->
         views: write.views.clone(),
         segments,
         net: write.net,
+        spared: write.spared.clone(),
         expected: write.expected.clone(),
         next: String::new(),
     }
@@ -42,8 +44,8 @@ impl Ledger {
     ) -> Pin<Box<dyn Future<Output = Result<Pending, Error>> + Send + 'a>> {
         Box::pin(async move {
             let (views, continues) = self.interrupted_load(write, plan);
-            let mut rewrites_load =
-                !views.is_empty() && self.marks_pieces() && !self.mode.shares_target();
+            let is_cleared = |view: &u32| !self.spares(write, *view);
+            let mut rewrites_load = self.marks_pieces() && views.iter().any(is_cleared);
             if continues && !views.is_empty() {
                 tracing::info!(sink_id = %self.sink_id, "continuing an interrupted snapshot after its delivered rows");
                 match self.record_batch(prepare, write, plan, views, false).await {
@@ -122,6 +124,7 @@ impl Ledger {
             marks: Vec::new(),
             replacements: BTreeMap::new(),
             teed: Vec::new(),
+            merged: Vec::new(),
             has_selections: !plan.selections.is_empty(),
             has_rewritten,
             spool: Spool::new(prepare.spill.clone(), self.memory / 4, self.spill / 2),
@@ -201,6 +204,7 @@ impl Ledger {
                 && self.deletes_in_snapshots()
                 && !write.info.snapshot_of.is_empty());
         let keeps_removed = self.deletes_in_snapshots();
+        let keeps_keys = self.keeps_keys(write);
         let is_resync = |view: &u32| plan.resync_of.contains(view);
         let continues_load =
             rewrites_load || (plan.load.is_some() && write.info.snapshot_of.iter().all(is_resync));
@@ -218,7 +222,7 @@ impl Ledger {
             Mode::Append => Ok(()),
             Mode::Reset if continues_load => Ok(()),
             // Keep the tables: `retain_own_keys` moves the entries of every view to time 0.
-            Mode::Reset if self.mode.shares_target() => {
+            Mode::Reset if keeps_keys => {
                 manifest.next_sequence();
                 manifest.latest = 0;
                 Ok(())
@@ -246,7 +250,7 @@ impl Ledger {
     /// Whether a snapshot must include deletes for the rows that have left the view. A receiver of
     /// plain diff events needs none, because it resets its counts with each snapshot.
     fn deletes_in_snapshots(&self) -> bool {
-        self.mode.shares_target()
+        self.spares_other_rows
             || (self.mode.sends_events() && (self.envelope == Envelope::Upsert || self.pairs_rows))
     }
 
@@ -282,7 +286,16 @@ impl Ledger {
         let convertible = stored
             .clone()
             .filter(|table| table.layout.identifies_rows_of(view));
-        let deletes_in_snapshots = self.deletes_in_snapshots() || pending.rewrites_load;
+        let is_merged = self.spares(write, index) && comparable.is_some();
+        // Recording a snapshot as the sink pulls it would lose the keys of a shared table in a crash
+        // just after the commit.
+        let has_shared_table = self.mode == DeliveryMode::Transactional
+            && self.envelope == Envelope::Upsert
+            && (self.is_for_shared_tables || self.keeps_keys(write));
+        let deletes_in_snapshots = is_merged
+            || has_shared_table
+            || pending.rewrites_load
+            || (self.mode.sends_events() && self.deletes_in_snapshots());
         let marks_pieces = self.marks_pieces();
         let has_stale_doubts = self.was_removed_in_flight(write, &view.name);
         let is_swapped = plan.resync_of.contains(&index)
@@ -400,6 +413,9 @@ impl Ledger {
             }
             (table, Vec::new())
         } else if deletes_in_snapshots {
+            if is_merged {
+                pending.merged.push(index);
+            }
             let marks;
             let mut table = Table::new(layout, Vec::new());
             if let Some(comparable) = comparable.filter(|table| !table.layout.has_whole_rows()) {

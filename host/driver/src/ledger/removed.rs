@@ -19,7 +19,7 @@ impl Ledger {
         // by filling the new columns with NULL. Deletes can then still be sent for those rows.
         let converts = self.pairs_rows || write.info.snapshot_of.is_empty();
         let envelope = self.envelope;
-        let place = if self.mode.shares_target() {
+        let place = if self.mode.is_leased() {
             "in the target"
         } else {
             "at the receiver"
@@ -27,6 +27,8 @@ impl Ledger {
         let is_converted = |view, table: &Table| {
             converts && Layout::of(view, envelope).adds_columns_to(&table.layout)
         };
+        // Unless its target is shared, a leased sink clears such rows, or reports them as leftovers.
+        let warns_of_key = self.mode.sends_events() || self.mode.shares_target();
         for (name, table) in &manifest.tables {
             // A delete must use the same view name and key columns as the row that was sent. Once
             // either has changed, the old rows can no longer be deleted.
@@ -35,7 +37,9 @@ impl Ledger {
                     "the view was removed or renamed, so unless it is added again"
                 }
                 Some(view)
-                    if !table.layout.identifies_rows_of(view) && !is_converted(view, table) =>
+                    if warns_of_key
+                        && !table.layout.identifies_rows_of(view)
+                        && !is_converted(view, table) =>
                 {
                     "the view's key has changed, so"
                 }

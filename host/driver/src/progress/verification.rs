@@ -22,20 +22,20 @@ impl Progress {
     }
 
     /// Adopts a previous worker's comparison result. Does nothing if there is a result already, or
-    /// if verification is disabled.
+    /// if verification is disabled and the result has no leftovers.
     pub fn inherit_verification(&self, earlier: Verification) {
         let mut state = lock(&self.state);
-        if !state.is_verification_disabled {
+        if !state.is_verification_disabled || !earlier.leftovers.is_empty() {
             state.verification.get_or_insert_with(|| Arc::new(earlier));
         }
     }
 
     /// Enables or disables verification. Disabling it clears the last result, which would never be
-    /// refreshed.
+    /// refreshed, unless it has leftovers.
     pub fn enable_verification(&self, is_enabled: bool) {
         let mut state = lock(&self.state);
         state.is_verification_disabled = !is_enabled;
-        state.verification.take_if(|_| !is_enabled);
+        (state.verification).take_if(|last| !is_enabled && last.leftovers.is_empty());
         state.subscribed_objects.clear();
     }
 

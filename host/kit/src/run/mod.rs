@@ -331,7 +331,11 @@ impl<'a, T: Target> Run<'a, T> {
             .schema
             .set_value_form(self.target.schema_policy().value_form());
         let is_shared = self.scenario.is_shared || self.target.schema_policy().shares_target();
-        settings.schema.other_rows = is_shared.then_some(OtherRows::Keep);
+        settings.schema.other_rows = Some(if is_shared {
+            OtherRows::Keep
+        } else {
+            OtherRows::Replace
+        });
         let features = self.target.features();
         let keywords = features.pairs_rows.then_some(Keyword::PreviousRows);
         SinkSpec::resolve(settings, self.config.guarantee, Vec::from_iter(keywords))

@@ -62,7 +62,7 @@ pub(super) async fn check(
         Err(_) => (unknown(abandon_query(source, session).await), true),
     };
     let mut findings = vec![finding];
-    let snapshots_by_default = spec.settings().resync == Resync::Auto && !spec.keeps_ledger();
+    let snapshots_by_default = spec.settings().resync == Resync::Auto && !spec.resyncs();
     if is_large
         && snapshots_by_default
         && session.envelope == Envelope::Upsert

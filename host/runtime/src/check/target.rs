@@ -1,11 +1,11 @@
 //! Checks of the target: whether it can be reached, and whether a run can use its checkpoint.
 
-use mz_sink_driver::other_rows::objections;
+use mz_sink_driver::other_rows::refusals;
 use mz_sink_driver::state::{Intent, Opening, SinkState as _};
 use mz_sink_driver::{Sink, open_keeping_keys};
 use mz_sink_preflight::{self as check, Finding, Level};
 use mz_sink_protocol::checkpoint::Checkpoint;
-use mz_sink_protocol::other_rows::{Objection, admit};
+use mz_sink_protocol::other_rows::admit;
 use mz_sink_protocol::owner::Origin;
 use mz_sink_protocol::recovery::{Forecast, LedgerState};
 use mz_sink_protocol::session::SessionError;
@@ -45,7 +45,7 @@ pub(super) async fn check(
     let other_rows = match &opened {
         Ok(stored) if diagnosed.is_ok() => {
             let (policy, stored) = (&forecast.spec.settings().schema, stored.as_deref());
-            objections(&mut sink, policy, views, stored, stored).await
+            refusals(&mut sink, policy, views, stored, stored, false).await
         }
         _ => Ok(Vec::new()),
     };
@@ -63,16 +63,9 @@ pub(super) async fn check(
     };
     report.add(Finding::ok("target", "", "the sink can be opened"))?;
     report.extend(credentials)?;
-    let unlisted = |error| {
-        vec![Objection::Refusal(
-            SessionError::of_sink("list", error).message(),
-        )]
-    };
-    for objection in other_rows.unwrap_or_else(unlisted) {
-        report.add(match objection {
-            Objection::Warning(message) => Finding::bad("target", "", Level::Warning, message),
-            Objection::Refusal(message) => Finding::bad("target", "", Level::Error, message),
-        })?;
+    let unlisted = |error| vec![SessionError::of_sink("list", error).message()];
+    for message in other_rows.unwrap_or_else(unlisted) {
+        report.add(Finding::bad("target", "", Level::Error, message))?;
     }
     match diagnosed {
         Ok(warnings) => report.warn("target", "", warnings)?,

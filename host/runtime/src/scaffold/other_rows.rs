@@ -9,26 +9,23 @@ use super::Configured;
 use crate::{Deployment, Failure};
 
 impl Configured {
-    /// Sets `target.other_rows` for a leased sink, unless a flag has set it. A new sink is made to
-    /// refuse a target that already has rows. A sink that has run before keeps its behaviour.
+    /// Sets `target.other_rows` to `keep` if the sink's checkpoint records that, unless a flag has set it.
     #[doc(hidden)]
     pub async fn protect_other_rows(&mut self, deployment: &Deployment) -> Result<(), Failure> {
         if !deployment.mode.is_leased() || deployment.other_rows().is_some() {
             return Ok(());
         }
-        let (choice, name) = match stored_checkpoint(deployment).await {
-            Some(stored) if other_rows::is_shared(&stored) => (OtherRows::Keep, "keep"),
-            Some(stored) if stored.frontier.is_some() => return Ok(()),
-            _ => (OtherRows::Refuse, "refuse"),
-        };
+        let stored = stored_checkpoint(deployment).await;
+        if !stored.as_ref().is_some_and(other_rows::is_shared) {
+            return Ok(());
+        }
         // Appending keeps the layout and the comments, which `Document::set` loses.
         let text = format!(
-            "{}\n# What to do with rows that this sink has not written: \"refuse\", \"keep\" or \"replace\".\n\
-             [target]\nother_rows = \"{name}\"\n",
+            "{}\n# Other writers have rows in the target.\n[target]\nother_rows = \"keep\"\n",
             self.document.text()
         );
         self.document = Document::parse(&text, self.config.path())?;
-        self.config.set_other_rows(choice);
+        self.config.set_other_rows(OtherRows::Keep);
         Ok(())
     }
 }

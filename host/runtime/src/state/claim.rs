@@ -311,6 +311,17 @@ impl SinkState for State {
         self.verification()
     }
 
+    fn store_comparison(&self, result: Option<&Verification>) {
+        let stored = match result {
+            Some(result) => self.store_verification(result),
+            None => self.clear_verification_alert(),
+        };
+        if let Err(error) = stored {
+            let sink_id = &self.config.sink_id;
+            tracing::warn!(%sink_id, "the record of leftovers was not updated: {error}");
+        }
+    }
+
     fn renew_claim(&self, epoch: u64) {
         holder::renew(&self.config, epoch);
     }
@@ -415,7 +426,7 @@ impl SinkState for State {
     fn ledger(&self) -> Option<LedgerOptions> {
         let mut options = self
             .spec
-            .keeps_ledger()
+            .may_keep_ledger()
             .then(|| LedgerOptions::boxed(self.ledger_store()))?;
         options.max_bytes = self.config.ledger.max_size;
         // Another sink may use the same `ledger.store` if the configuration was copied. That cannot

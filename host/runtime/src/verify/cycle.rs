@@ -354,7 +354,9 @@ impl Cycle {
     /// scheduled comparison is kept.
     fn skip(&self, mut result: Verification) {
         result.large_at = Some(now_ms());
-        if self.config.verify.interval.is_some() && self.progress.verification().is_some() {
+        let is_scheduled = self.config.verify.interval.is_some();
+        if (is_scheduled && self.progress.verification().is_some()) || !result.leftovers.is_empty()
+        {
             self.store(&result);
             self.progress.set_verification(Some(result));
         } else {
@@ -438,6 +440,7 @@ pub(super) fn set_findings(
         .cloned()
         .collect();
     result.verdict = if is_right(views) {
+        result.leftovers.clear();
         Verdict::Matches
     } else {
         Verdict::Differs

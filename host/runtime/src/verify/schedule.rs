@@ -87,14 +87,14 @@ impl Verifier {
     ) -> Result<Option<Self>, Failure> {
         let (config, state) = (&deployment.config, deployment.state()?);
         progress.enable_verification(is_enabled(deployment));
-        if !is_enabled(deployment) {
-            return Ok(None);
-        }
         // Publish the stored comparison result now, although only claiming the sink confirms that
         // the result is this sink's. A failing worker never claims the sink, and would otherwise
         // show no result.
         if let Some(presumed) = state.verification() {
             progress.inherit_verification(presumed);
+        }
+        if !is_enabled(deployment) {
+            return Ok(None);
         }
         let spread = config.verify.interval.filter(|_| config.is_served());
         let spread = spread.unwrap_or_default().min(SPREAD);
@@ -207,7 +207,7 @@ impl Verifier {
             // Under `--once`, always recheck known differences, so that the run cannot succeed
             // while they remain.
             last.is_due(interval, self.cycle.epoch(), now)
-                || (self.cycle.is_stopped && last.differences() > 0)
+                || (self.cycle.is_stopped && last.is_wrong())
         });
         let is_due = is_due && self.not_before <= Instant::now();
         self.is_starting &= !last.is_some_and(|last| last.is_known_large(now));

@@ -261,12 +261,22 @@ impl Run<'_> {
     }
 
     /// Runs the comparison that is due after `--once` has caught up, if any. Returns `Ok(false)` if
-    /// the comparison was interrupted, and an error if it found differences that remain.
+    /// the comparison was interrupted, and an error if differences or leftovers remain.
     async fn verify_before_exit(&mut self, outcome: &Outcome) -> Result<bool, Failure> {
         let has_caught_up = self.once.is_some() && *outcome == Outcome::Finished;
-        match self.verifier.as_mut().filter(|_| has_caught_up) {
-            Some(verifier) => verifier.before_exit().await,
-            None => Ok(true),
+        if !has_caught_up {
+            return Ok(true);
+        }
+        if let Some(verifier) = &mut self.verifier
+            && !verifier.before_exit().await?
+        {
+            return Ok(false);
+        }
+        match self.progress.verification() {
+            Some(last) if !last.leftovers.is_empty() => {
+                Err(Failure::failed_with("different", last.message()))
+            }
+            _ => Ok(true),
         }
     }
 
@@ -335,7 +345,8 @@ fn log_start(worker: &Worker, state: &State) {
         checkpoint_optional = (config.checkpoint.is_offered
             && inspection.guarantee == Guarantee::AtLeastOnce)
             .then_some(true),
-        ledger = state.ledger().map(|_| tracing::field::display(state.ledger_location())),
+        ledger = (worker.deployment.spec().keeps_ledger())
+            .then(|| tracing::field::display(state.ledger_location())),
         "{}",
         describe_guarantee(worker.deployment.mode)
     );

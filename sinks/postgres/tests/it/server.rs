@@ -116,6 +116,7 @@ impl Log for Server {
                 }
                 return;
             }
+            [("mz:shared-view", _)] => return,
             [("mz:traceback", "row")] => {
                 return message.clone_into(&mut self.failed_row.lock().unwrap());
             }

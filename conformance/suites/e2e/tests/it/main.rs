@@ -36,6 +36,7 @@ mod postgres;
 mod postgres_failures;
 mod postgres_servers;
 mod postgres_sessions;
+mod postgres_shared;
 mod proof;
 mod queues;
 mod quota;

@@ -1,6 +1,7 @@
 //! A leased sink on a target that has the rows of other writers, lags and throttles.
 #![allow(clippy::unwrap_used, reason = "only tests use it")]
 
+mod defaults;
 mod deletes;
 mod exchanges;
 mod quotas;
@@ -133,6 +134,17 @@ component = {{ file = {component:?}, cache_dir = {:?} }}\n",
         }]);
     }
 
+    /// Responds to the next listings with 503.
+    fn fail_reads(&self, times: u64) {
+        self.server.add_faults([FaultRule {
+            times,
+            ..FaultRule::next(Fault {
+                status: Some(503),
+                ..Fault::default()
+            })
+        }]);
+    }
+
     /// Applies the next put or delete, and withholds its response.
     fn hold_next_write(&self) {
         self.hold_write_after(0);
@@ -169,7 +181,7 @@ component = {{ file = {component:?}, cache_dir = {:?} }}\n",
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the test components"]
-async fn a_first_snapshot_refuses_listed_rows_and_warns_without_the_setting() {
+async fn a_first_snapshot_refuses_listed_rows() {
     let fixture = Fixture::new(Quirks::default()).await;
     fixture.add_foreign("main", "x");
     let check = fixture.run("check --other-rows refuse").await;
@@ -180,13 +192,6 @@ async fn a_first_snapshot_refuses_listed_rows_and_warns_without_the_setting() {
     }
     fixture.run("retire --yes").await.assert_clean();
     assert_eq!(fixture.keys("main"), "x");
-    for command in ["check", "run --once"] {
-        fixture
-            .run(command)
-            .await
-            .assert(0, &["the first snapshot deletes"]);
-    }
-    assert_eq!(fixture.keys("main"), "a b");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -245,7 +245,7 @@ async fn accept_endpoint(deployment: &Deployment, is_sure: bool) -> Result<Strin
 }
 
 async fn reset(deployment: &Deployment, is_sure: bool) -> Result<String, Failure> {
-    let about = checkpoint_ops::snapshot_effect(deployment);
+    let about = checkpoint_ops::reset_effect(deployment);
     let question =
         format!("discard the sink's progress? It restarts with a snapshot of every view. {about}");
     require(&question, is_sure, UNCHANGED)?;

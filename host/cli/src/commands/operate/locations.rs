@@ -28,8 +28,8 @@ impl Locations {
         let (state, config) = (deployment.state()?, &deployment.config);
         let (ledger, stored) = (SinkLedger::locate(deployment)?, standing.stored.as_deref());
         // The names of default files depend on the identity, which the first claim draws.
-        let has_ledger =
-            state.ledger().is_some() && (stored.is_some() || !ledger.is_missing_file());
+        let is_expected = deployment.spec().keeps_ledger() && stored.is_some();
+        let has_ledger = state.ledger().is_some() && (is_expected || !ledger.is_missing_file());
         let file = state
             .dead_letter_file()
             .filter(|it| stored.is_some() || it.exists());

@@ -84,6 +84,12 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
         if keep_data {
             found.clear();
         }
+        if state.is_leased() {
+            // A leased sink can only remove a whole collection.
+            for thing in &mut found {
+                thing.push_str(", including any records that other writers have added there");
+            }
+        }
         let is_in_target = has_checkpoint || !found.is_empty();
         if has_checkpoint {
             found.push("the checkpoint".into());

@@ -179,7 +179,7 @@ impl Reader {
     /// before.
     fn expire(&mut self, view: usize, cause: GapCause, recovery: Recovery) -> bool {
         let is_new = !self.expired.contains(view);
-        if self.spec.keeps_ledger() || self.spec.strategy == Strategy::Snapshot {
+        if self.spec.resyncs() || self.spec.strategy == Strategy::Snapshot {
             self.expired.add_gap(view, cause);
         }
         // Before the first commit, a resync has no delivered rows to compare with.

@@ -74,9 +74,10 @@ impl Writer {
         let release = self.origin.release.or(recorded);
         let continues = found.as_ref().is_some_and(|found| found.frontier.is_some())
             && snapshots.len() < self.identities.len();
-        let continued = self.annotations.target.take().filter(|_| continues);
+        let earlier_target = self.annotations.target.take();
+        let policy = &self.spec.settings.schema;
         self.annotations.target =
-            other_rows::claim(&self.spec.settings.schema, &self.identities, continued);
+            other_rows::claim(policy, &self.identities, earlier_target, continues);
         if let Some(claim) = self.claim {
             self.annotations.owner = Some(claim.owner);
             self.annotations.binding = Some(claim.binding);
@@ -236,6 +237,10 @@ impl Writer {
         if !in_flight.info.snapshot_of.is_empty() {
             annotations.load = None;
         }
+        for view in &in_flight.info.snapshot_of {
+            let name = &self.identities[*view as usize].name;
+            annotations.replace.remove(name);
+        }
         annotations
             .snapshots
             .extend(self.counted_snapshots(&in_flight));
@@ -253,6 +258,7 @@ impl Writer {
             views: self.views(),
             segments: in_flight.segments.clone(),
             net: nets,
+            spared: self.spared_views(&in_flight.info),
             expected: self.expected.clone(),
             next: in_flight.next_text.clone(),
         });

@@ -43,6 +43,8 @@ pub(super) struct LedgerState {
     added_columns: BTreeSet<u32>,
     /// The id of the unfinished load that the ledger described when the sink was last opened.
     loading: Option<String>,
+    /// The views whose tables the sink reported as shared when it was last opened.
+    shared_views: BTreeSet<u32>,
     /// The ledger tag in the stored checkpoint.
     pub(super) stored_tag: Option<String>,
     /// The views whose resync may have begun. An interrupted resync is repeated until it commits.
@@ -148,7 +150,7 @@ impl Writer {
     pub(super) fn adopt_load(&mut self, cx: &mut Context) {
         let known = self.ledger.loading.as_ref();
         let unknown = self.annotations.load.take_if(|id| Some(&*id) != known);
-        // Any other sink clears its target, and a later snapshot reports the ledger itself.
+        // For any other sink, the driver reports possible leftovers itself.
         let needs_deletes = self.spec.sends_events() || self.spec.settings.schema.shares_target();
         let is_missing = self.ledger.opened == Some(Status::Missing) && self.committed.is_none();
         if unknown.is_some() && needs_deletes && is_missing {
@@ -182,6 +184,21 @@ impl Writer {
             writer: Some(settings.digest_of_writer(&self.config.component_digest)),
             settings: Some(settings.digest_of_writer("")),
         })
+    }
+
+    /// Returns the views in a batch whose snapshots must spare the rows of other writers.
+    pub(super) fn spared_views(&self, info: &BatchInfo) -> Vec<u32> {
+        let policy = &self.spec.settings.schema;
+        let is_spared = |view: &u32| {
+            let name = &self.identities[*view as usize].name;
+            // Without a ledger, a shared table is still replaced, so that it mirrors its view.
+            let is_shared_table =
+                self.ledger.shared_views.contains(view) && self.ledger_latest().is_some();
+            policy.shares_target()
+                || ((policy.has_unknown_writers() || is_shared_table)
+                    && !self.annotations.may_replace(name, policy))
+        };
+        info.snapshot_of.iter().copied().filter(is_spared).collect()
     }
 
     /// Advances the ledger's newest timestamp to cover the changes below `upper`.
@@ -253,6 +270,8 @@ impl Writer {
         }
         for view in &in_flight.info.snapshot_of {
             self.annotations.load = None;
+            let name = &self.identities[*view as usize].name;
+            self.annotations.replace.remove(name);
             self.ledger.added_columns.remove(view);
             self.ledger.resyncing.remove(&(*view as usize));
         }
@@ -288,6 +307,7 @@ impl Writer {
         match report {
             Report::Opened(status) => self.ledger.opened = Some(status),
             Report::AddedColumns(views) => self.ledger.added_columns = views,
+            Report::SharedViews(views) => self.ledger.shared_views = views,
             Report::Loading(id) => self.ledger.loading = id,
             // A write that advances with each attempt will finish, however often it fails.
             Report::Advanced => self.retries.reset(),

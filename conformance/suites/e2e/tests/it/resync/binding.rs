@@ -141,26 +141,28 @@ async fn a_leased_sink_takes_a_snapshot_after_another_id_has_written_its_rows() 
     let run = async |sink: &str| site.command(&format!("run --once {sink}"), 0).await;
 
     assert!(!run(&view).await.contains("has also written"));
-    // The rows that the query lacks would stay, because this component cannot clear its target.
+    // The host knows of the first id's rows, although this component cannot list them.
     let failed = site.command(&format!("run --once {query}"), 1).await;
     assert!(failed.contains("has also written"), "{failed}");
-    assert!(failed.contains("overwrite_on_snapshot"), "{failed}");
+    assert!(failed.contains("already has rows"), "{failed}");
     // That start has written nothing, so the first id continues as before.
     let output = run(&view).await;
     assert!(!output.contains("has also written"), "{output}");
-    run(&format!("{query} --set sink.overwrite_on_snapshot=true")).await;
+    let overwrite = "--set sink.overwrite_on_snapshot=true";
+    run(&format!("{query} --other-rows replace {overwrite}")).await;
     // Only the query's ledger learns of this delete.
     site.sql(&["DELETE FROM data.blue WHERE k = 1"]).await;
-    run(&query).await;
+    run(&format!("{query} --other-rows replace")).await;
     site.sql(&["INSERT INTO data.blue VALUES (1, 'a')"]).await;
     site.world.lose_history(super::ORDERS).await.unwrap();
     assert_eq!(rows(), 4);
 
-    // The failure must not use up the snapshot.
+    // The snapshot restores the row, but cannot know which rows the other id has added.
     let failed = site.command(&format!("run --once {view}"), 1).await;
-    assert!(failed.contains("overwrite_on_snapshot"), "{failed}");
-    run(&format!("{view} --set sink.overwrite_on_snapshot=true")).await;
+    assert!(failed.contains("target-differs"), "{failed}");
     assert_eq!(rows(), 5);
+    site.command(&format!("resnapshot --yes {view}"), 0).await;
+    run(&format!("{view} {overwrite}")).await;
     assert!(!run(&view).await.contains("taking a snapshot"));
 
     let retired = site.command(&format!("retire --yes {query}"), 0).await;
