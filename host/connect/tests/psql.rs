@@ -361,7 +361,6 @@ async fn urls_are_read_as_psql_reads_them() {
         ("$SERVER?dbname=template1&sslmode=require", false),
         ("$SERVER?ssl_min_protocol_version=TLSv9", false),
         ("$SERVER?nonsense=1", false),
-        ("$SERVER?sslmode=require&sslrootcert=$DIR/none", true),
         ("$SERVER?sslmode=require&sslrootcert=$DIR/v1.key", false),
         ("$SERVER?sslmode=verify-ca&sslrootcert=$DIR/none", false),
         ("$SERVER?sslmode=verify-full&sslrootcert=$DIR/none", false),
@@ -375,6 +374,10 @@ async fn urls_are_read_as_psql_reads_them() {
     ] {
         fixture.check(url, connects).await;
     }
+    // psql would connect without verification.
+    let missing = fixture.options("$SERVER?sslmode=require&sslrootcert=$DIR/none");
+    let error = missing.unwrap_err();
+    assert!(error.contains("which sslrootcert names"), "{error}");
     let error = fixture.options("$SERVER?sslcrl=a").unwrap_err();
     assert!(error.contains("sslcrl is not supported"), "{error}");
 

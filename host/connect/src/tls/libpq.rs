@@ -77,13 +77,6 @@ fn verification(
             (Some("verify-ca"), None | Some("system")) => {
                 return Err(Problem::AnyHost("verify-ca"));
             }
-            (Some("require"), Some(path)) if matches!(Path::new(path).try_exists(), Ok(false)) => {
-                tracing::warn!(
-                    "{path}, which sslrootcert names, does not exist, so the server's certificate is \
-                     not verified; correct the path, and set sslmode=verify-full to make this an error"
-                );
-                (SslMode::Require, unverified)
-            }
             (Some("require" | "verify-ca"), Some(path)) => {
                 (SslMode::Require, Some(Verifier::Chain(open(path)?)))
             }
