@@ -156,6 +156,9 @@ pub fn environment(folder: &str) -> Result<PathBuf> {
     process::run(command.args(["-m", "venv", "--clear"]).arg(&environment))?;
     let mut pip = Command::new(&python);
     pip.args(["-m", "pip", "install", "--quiet", "--require-hashes"]);
+    // The lock is complete. Resolving it again would take the newest version of a package that
+    // another one names with an extra, and then refuse that version for lack of a hash.
+    pip.arg("--no-deps");
     // Most modules of the vendors' packages are never imported, and Python compiles the others then.
     pip.args(["--disable-pip-version-check", "--no-compile"]);
     process::run(pip.arg("--requirement").arg(&lock))

@@ -75,7 +75,7 @@ fn build() -> PathBuf {
         stderr
     };
     run(Command::new("python3").args(["-m", "venv"]).arg(&folder));
-    let install = "-m pip install --no-compile --require-hashes -r requirements.lock";
+    let install = "-m pip install --no-compile --no-deps --require-hashes -r requirements.lock";
     run(Command::new(&python).args(install.split(' ')));
     let mut build = Command::new(&python);
     build.args(["-m", "mz_sink.build", "--out"]).arg(&component);
