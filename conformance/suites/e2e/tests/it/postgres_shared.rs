@@ -245,11 +245,7 @@ async fn a_ledger_that_is_rebuilt_from_the_history_protects_the_next_gap() {
     let fixture = Fixture::shared(CREATE, "").await;
     std::fs::remove_file(fixture.postgres.world.file("ledger")).unwrap();
     let mut host = start(&fixture.postgres.world, "run");
-    host.until("a rebuilt ledger", async |host| {
-        fixture.source("UPDATE t SET v = v || '' WHERE k = 3").await;
-        host.output().contains("the ledger is rebuilt")
-    })
-    .await;
+    host.until_logged("the ledger is rebuilt").await;
     host.kill_9().unwrap();
     fixture.in_a_gap(&["DELETE FROM t WHERE k = 1"]).await;
     fixture.run(RUN).await.assert_clean();

@@ -293,7 +293,7 @@ async fn a_sink_without_list_stays_degraded_after_a_lost_ledger_also_across_rest
         let mut host = start(&sink.world, "run");
         host.until_logged("claimed the sink").await;
         host.until("the state target-differs", async |_| {
-            let status = sink.run("status --check").await;
+            let status = sink.run("status --check --strict").await;
             status.code == Some(1) && status.output.contains("target-differs")
         })
         .await;
