@@ -394,8 +394,7 @@ async function checked(method, call) {
   try {
     return await guarded(method, async () => {
       const result = await call();
-      // An array of requests that nobody awaited must not count as applied.
-      const responses = Array.isArray(result) ? await Promise.all(result) : [result];
+      const responses = await responsesOf(result);
       const error = responses.map((response) => responseError(response, method)).find(Boolean);
       if (error) throw error;
       return result;
@@ -408,6 +407,24 @@ async function checked(method, call) {
     // The host has the checkpoint, so there is nothing to read back.
     throw retryable(error.code, error.message, { retryAfterMs: error.retryAfterMs });
   }
+}
+
+/**
+ * Finishes the requests that a method has returned. A generator, such as that of `http.sendAll`, sends
+ * nothing until it is run.
+ *
+ * @param {unknown} result
+ * @returns {Promise<unknown[]>}
+ */
+async function responsesOf(result) {
+  if (Array.isArray(result)) return Promise.all(result);
+  const iterator = Object(result);
+  if (typeof iterator.next !== 'function') return [result];
+  if (Symbol.iterator in iterator) return Promise.all(iterator);
+  if (!(Symbol.asyncIterator in iterator)) return [result];
+  const responses = [];
+  for await (const response of iterator) responses.push(response);
+  return responses;
 }
 
 /**

@@ -23,21 +23,29 @@ function isPartOf(part, whole) {
   return true;
 }
 
+/**
+ * Identifies a request and its retries, which may go to another host.
+ *
+ * @param {import('./requests.js').SentRequest} request
+ */
+export const requestKey = ({ method, url, body }) =>
+  `${method} ${url.replace(/^\w+:\/\/[^/?#]*\/?|#.*/g, '')} ${body.join()}`;
+
 export class Failures {
   /** @type {Map<string, Failure>} */
   #byRequest = new Map();
 
   /**
-   * Records the outcome of a request. A retry may go to another host.
+   * Records the outcome of a request.
    *
    * @param {import('./requests.js').SentRequest} request
    * @param {SinkError} [error]
    */
-  record({ method, url, body }, error) {
+  record(request, error) {
     if (!error && this.#byRequest.size === 0) return;
-    const key = `${method} ${url.replace(/^\w+:\/\/[^/?#]*\/?|#.*/g, '')} ${body.join()}`;
+    const key = requestKey(request);
     this.#byRequest.delete(key);
-    if (error) this.#byRequest.set(key, { error, body });
+    if (error) this.#byRequest.set(key, { error, body: request.body });
   }
 
   /** A row can make a server fail, and rejecting it is how the sink handles that response. */
@@ -46,10 +54,10 @@ export class Failures {
     if (last) last.isRejected = true;
   }
 
-  /** Forgets the latest failure, unless the host has denied that request. */
+  /** Forgets the latest failure, unless the host has denied that request. Returns whether there was one. */
   forgetLast() {
     const last = [...this.#byRequest].filter(([, { error }]) => error.kind !== 'permanent').pop();
-    if (last) this.#byRequest.delete(last[0]);
+    return last !== undefined && this.#byRequest.delete(last[0]);
   }
 
   /** @returns {SinkError | undefined} */

@@ -110,7 +110,7 @@ class Job {
 
   deliver() {
     try {
-      this.resolve(/** @type {Answer} */ (this.exchange?.wait()));
+      this.resolve(/** @type {Answer} */ (this.exchange?.finish()));
     } catch (thrown) {
       // The contract has no separate case for a timeout, so only its text tells.
       const isTimeout = this.timeoutMs !== undefined && / within \d/.test(String(thrown));

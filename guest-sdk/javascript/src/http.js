@@ -3,8 +3,8 @@
 import { start as startAtHost } from '#host/http';
 import { asked } from './asked.js';
 import { permanent, retryable, unknown } from './error.js';
-import { admit, open, record } from './requests.js';
-import { retryAfterOf, statusError } from './status.js';
+import { admit, open, record, recordResponse, watched } from './requests.js';
+import { isRetryable, retryAfterOf, statusError } from './status.js';
 import { parseJson } from './typed.js';
 
 const DISPOSE = Symbol.dispose ?? Symbol.for('dispose');
@@ -96,6 +96,12 @@ export class Exchange {
   }
 
   wait() {
+    const answer = this.finish();
+    return watched(answer, answer);
+  }
+
+  /** Like `wait`, but the SDK can look at the answer without its counting as read. */
+  finish() {
     this.receive();
     open.delete(this);
     const answer = this.#answer;
@@ -103,8 +109,8 @@ export class Exchange {
       record(this.#request, this.#error);
       throw this.#error;
     }
-    const hasFailed = [408, 425, 429].includes(answer.status) || answer.status >= 500;
-    record(this.#request, hasFailed ? errorOf(answer, this.#request) : undefined);
+    record(this.#request, isRetryable(answer.status) ? errorOf(answer, this.#request) : undefined);
+    recordResponse(this.#request, answer);
     return answer;
   }
 

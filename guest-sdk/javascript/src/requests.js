@@ -1,10 +1,13 @@
-// Tracks the requests of one call of the sink: which are open, and which have failed.
+// Tracks the requests of one call of the sink: which are open, which have failed, and which responses
+// are unread.
 
 import { retryable } from './error.js';
 import { afterMicrotasks, timers } from './event_loop.js';
 import { Failures } from './failures.js';
+import { UnreadResponses, watch } from './unread.js';
 
 /** @typedef {import('./error.js').SinkError} SinkError */
+/** @typedef {import('./http.js').Answer} Answer */
 /** @typedef {{ method: string, url: string, body: Uint8Array }} SentRequest */
 /** @typedef {{ cancel(reason: unknown): void, done?: Promise<unknown> }} OpenRequest */
 
@@ -13,6 +16,9 @@ const MAX_BACKOFF_MS = 30_000;
 
 /** How many timeouts in a row are skipped. A failed call may have a long queue of tasks that sleep. */
 const ROUNDS = { afterSuccess: 10, afterFailure: 10_000 };
+
+/** The methods that deliver rows. The others may ignore a response, as when a table already exists. */
+const DELIVERING = ['put', 'delete', 'send'];
 
 /** Requests that are queued or in flight. */
 export const open = /** @type {Set<OpenRequest>} */ (new Set());
@@ -23,6 +29,12 @@ export const open = /** @type {Set<OpenRequest>} */ (new Set());
  * @type {Failures | undefined}
  */
 let failures;
+/**
+ * Defined while a method of the short form delivers rows.
+ *
+ * @type {UnreadResponses | undefined}
+ */
+let unread;
 let isCancelling = false;
 let admitted = 0;
 
@@ -40,9 +52,31 @@ export function admit() {
  */
 export const record = (request, failure) => failures?.record(request, failure);
 
-export const recordRejection = () => failures?.recordRejection();
+export function recordRejection() {
+  failures?.recordRejection();
+  unread?.recordRejection();
+}
 
-export const forgetLastFailure = () => failures?.forgetLast();
+/**
+ * @param {SentRequest} request
+ * @param {Answer} answer
+ */
+export const recordResponse = (request, answer) => unread?.record(request, answer);
+
+/**
+ * Returns `response`, which is the form in which the sink gets `answer`, and notices when it is read.
+ *
+ * @template {{ status: number }} Watched
+ * @param {Watched} response
+ * @param {Answer} answer
+ * @returns {Watched}
+ */
+export const watched = (response, answer) =>
+  unread ? watch(response, (part) => unread?.markRead(answer, part)) : response;
+
+export function forgetLastFailure() {
+  if (!failures?.forgetLast()) unread?.forgetLast();
+}
 
 /**
  * Runs the timeouts of a call that has ended, and refuses the requests that they start. In a later
@@ -88,6 +122,7 @@ export async function cancelOpen() {
 export async function guarded(method, call) {
   const lastTimer = timers.lastId;
   failures = new Failures();
+  unread = DELIVERING.includes(method) ? new UnreadResponses(method) : undefined;
   try {
     const result = await call();
     const before = admitted;
@@ -110,6 +145,8 @@ export async function guarded(method, call) {
         { retryAfterMs: failure.retryAfterMs },
       );
     }
+    const ignored = unread?.error();
+    if (ignored) throw ignored;
     return result;
   } catch (thrown) {
     await cancelOpen();
@@ -118,5 +155,6 @@ export async function guarded(method, call) {
     throw thrown;
   } finally {
     failures = undefined;
+    unread = undefined;
   }
 }

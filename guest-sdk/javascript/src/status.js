@@ -17,6 +17,12 @@ const HINTS = new Map([
 /** The maximum length of a chain of causes. */
 const CAUSES = 8;
 
+/** The status of a response whose body has an outcome for each row. */
+export const MULTI_STATUS = 207;
+
+/** @param {number} status */
+export const isRetryable = (status) => status >= 500 || [408, 425, 429].includes(status);
+
 /**
  * The error for a status other than 2xx.
  *
@@ -28,8 +34,7 @@ const CAUSES = 8;
 export function statusError(request, status, retryAfterMs) {
   const redirect = status >= 300 && status < 400 ? ': redirects are not followed' : '';
   const message = `${request} failed with status ${status}${HINTS.get(status) ?? redirect}`;
-  const mayHelp = status >= 500 || [408, 425, 429].includes(status);
-  return (mayHelp ? retryable : permanent)(`http-${status}`, message, { retryAfterMs });
+  return (isRetryable(status) ? retryable : permanent)(`http-${status}`, message, { retryAfterMs });
 }
 
 /**

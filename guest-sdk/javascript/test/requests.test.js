@@ -55,10 +55,6 @@ test('a write fails after a failure that the sink has ignored', async () => {
   }
   respond(503);
   await assert.rejects(write(() => void http.send({ url })), { code: 'request-failed' });
-  for (const status of [400, 404, 409]) {
-    respond(status);
-    await write(async () => void (await post()));
-  }
 });
 
 test('a denied request stops the sink, even if a client swallows the error', async () => {

@@ -74,18 +74,11 @@ class GuardTest(unittest.TestCase):
                 error = self.assert_fails(Retryable, "request-failed", send, outcome)
                 self.assertEqual(error.retry_after_ms, 2000 if isinstance(outcome, int) else None)
 
-    def test_other_statuses_are_for_the_sink_to_judge(self) -> None:
-        for status in (304, 400, 404, 409):
-            self.assertEqual(write(ignoring(("DELETE", URL, "")), status), [])
-
     def test_only_the_same_request_makes_a_failure_good(self) -> None:
         first = ("POST", URL, "a")
-        for retry, status in (
-            (first, 200),
-            (first, 404),
-            (("POST", URL.replace(":1", ":2"), "a"), 200),
-        ):
-            self.assertEqual(write(ignoring(first, retry), 503, status), [])
+        for retry in (first, ("POST", URL.replace(":1", ":2"), "a")):
+            self.assertEqual(write(ignoring(first, retry), 503, 200), [])
+        self.assert_fails(Permanent, "http-404", ignoring(first, first), 503, 404)
         for other in (("PUT", URL, "a"), ("POST", f"{URL}?b", "a"), ("POST", URL, "b")):
             self.assert_fails(Retryable, "request-failed", ignoring(first, other), 503, 200)
         self.assert_fails(Retryable, "request-failed", ignoring(first, first), 200, 503)

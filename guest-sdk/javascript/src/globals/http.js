@@ -3,6 +3,7 @@
 
 import { enqueue } from '../fetch_queue.js';
 import { bytesOf } from '../http.js';
+import { watched } from '../requests.js';
 
 /** Statuses for which the standard allows no body. */
 const WITHOUT_BODY = [101, 204, 205, 304];
@@ -28,7 +29,7 @@ async function fetch(resource, options) {
     status: answer.status,
     headers: answer.headers,
   });
-  return Object.defineProperty(response, 'url', { value: url });
+  return watched(Object.defineProperty(response, 'url', { value: url }), answer);
 }
 
 /**

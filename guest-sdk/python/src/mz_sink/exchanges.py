@@ -16,6 +16,7 @@ from typing import Any, NamedTuple
 from mz_sink import host
 from mz_sink.errors import Permanent, Retryable, SinkError, Unknown
 from mz_sink.http_errors import RETRYABLE_STATUSES, retry_after_ms, status_error
+from mz_sink.unread import ReadMarker, needs_reading, resolve
 
 REFUSALS: dict[str, Callable[[str], SinkError]] = {
     "denied": lambda text: Permanent("http-denied", text),
@@ -31,6 +32,8 @@ class Reply(NamedTuple):
     status: int
     headers: list[tuple[str, str]]
     body: bytes
+    marker: ReadMarker | None = None
+    """Present if the sink must read this response."""
 
 
 class Failure:
@@ -62,6 +65,9 @@ class Outcomes:
         self.fatal: SinkError | None = None
         """Why the call may have skipped requests, even if it returns."""
         self._failures: dict[tuple[str, str, bytes], Failure] = {}
+        self._markers: dict[tuple[str, str, bytes], ReadMarker] = {}
+        self._redirects: dict[object, list[ReadMarker]] = {}
+        """The redirects that have not been followed, by their location."""
 
     @property
     def failure(self) -> SinkError | None:
@@ -78,28 +84,49 @@ class Outcomes:
         ]
         return unsplit[0].error if len(unsplit) > rejections else None
 
+    def unread(self, sink_method: str) -> SinkError | None:
+        """The error for the first response that the sink should have read."""
+        errors = (marker.error(sink_method) for marker in self._markers.values())
+        return next((error for error in errors if error), None)
+
     def record(self, method: str, url: str, body: bytes, outcome: Reply | SinkError) -> None:
         self.refusal = outcome if isinstance(outcome, Permanent) else None
         failure = _failure(method, url, outcome)
-        if not (failure or self._failures):
+        marker = outcome.marker if isinstance(outcome, Reply) else None
+        if not (failure or marker or self._failures or self._markers):
             return
         key = (method, url.removeprefix(origin(url)), hashlib.sha256(body).digest())
         self._failures.pop(key, None)
         if failure:
             self._failures[key] = Failure(failure, body)
+        if self._redirects and (followed := self._redirects.get(resolve(url))):
+            followed.pop().is_read = True
+        self._markers.pop(key, None)
+        if marker:
+            self._markers[key] = marker
+            if marker.location:
+                self._redirects.setdefault(marker.location, []).append(marker)
 
     def record_rejection(self) -> None:
-        """A row can make a server fail, and rejecting it is how the sink handles that response."""
+        """A row can make a server fail, and rejecting it is how the sink handles that response. The
+        sink has also acted on the bodies that it has read."""
+        for marker in self._markers.values():
+            marker.is_read |= marker.is_body_read
         for failure in reversed(self._failures.values()):
             if failure.is_server_error and not failure.is_rejected:
                 failure.is_rejected = True
                 return
 
     def forget_last_failure(self) -> None:
-        """Forgets the latest failure, unless the host has denied that request."""
+        """Forgets the latest failure, unless the host has denied that request. Without such a
+        failure, the latest unread response counts as read."""
         for key, failure in reversed(self._failures.items()):
             if not isinstance(failure.error, Permanent):
                 del self._failures[key]
+                return
+        for marker in reversed(self._markers.values()):
+            if not marker.is_read:
+                marker.is_read = True
                 return
 
 
@@ -182,12 +209,18 @@ class Pending:
         if self._outcome is None:
             _in_flight.pop(self, None)
             try:
-                self._outcome = Reply(*self._exchange.wait())
+                self._outcome = self._receive()
             except host.Refused as refused:
                 self._outcome = REFUSALS[refused.tag](refused.text)
             self._outcomes.record(*self._request, self._outcome)
             del self._request, self._exchange
         return self._outcome
+
+    def _receive(self) -> Reply:
+        method, url, _ = self._request
+        status, headers, body = self._exchange.wait()
+        marker = ReadMarker(method, url, status, headers) if needs_reading(status) else None
+        return Reply(status, headers, body, marker)
 
 
 def _start(*request: Any) -> Any:

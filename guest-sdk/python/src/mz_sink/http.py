@@ -18,6 +18,7 @@ from mz_sink.exchanges import REFUSALS as REFUSALS
 from mz_sink.exchanges import Pending, origin
 from mz_sink.http_errors import HINTS as HINTS
 from mz_sink.http_errors import retry_after_ms, status_error
+from mz_sink.unread import watch
 
 host.need("http")
 
@@ -86,8 +87,10 @@ class Exchange:
 
     def wait(self) -> Response:
         """Waits for the response."""
-        status, headers, body = self._exchange.wait()
-        return Response(self._method, self._url, status, headers, body)
+        reply = self._exchange.wait()
+        response = Response(self._method, self._url, reply.status, reply.headers, reply.body)
+        watch(response, reply.marker)
+        return response
 
 
 def start(

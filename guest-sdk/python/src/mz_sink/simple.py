@@ -18,6 +18,8 @@ from mz_sink.sink import Context, Description, Page, View
 
 MAX_BYTES = 1 << 20
 MAX_ROWS = 1000
+DELIVERING = ("put", "delete", "send")
+"""The methods that deliver rows. The others may ignore a response, as when a table already exists."""
 OVERWRITE = "overwrite_on_snapshot"
 AWAITS_RECORD = "awaits-record"
 """The category of a dead letter that a repair writes once the target has a record for it."""
@@ -337,6 +339,8 @@ def _check_requests(outcomes: exchanges.Outcomes, method: str) -> None:
             "`self.mark_handled()` if you have dealt with it",
             retry_after_ms=failure.retry_after_ms,
         )
+    if method in DELIVERING and (unread := outcomes.unread(method)):
+        raise unread
 
 
 def _error(raised: BaseException, method: str, outcomes: exchanges.Outcomes) -> SinkError:

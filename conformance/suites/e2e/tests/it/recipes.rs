@@ -160,7 +160,10 @@ async fn clickhouse_rejects_one_bad_row_and_keeps_no_table_of_a_test() {
     let ids = "SELECT id FROM customers FINAL WHERE NOT deleted ORDER BY id";
     assert_eq!(recipe.request("/", Some(ids.into())).await, "1\n3\n");
 
-    let unchecked = ("response.raise_for_status()\n", "pass\n");
+    let unchecked = (
+        "response.raise_for_status()\n",
+        "print(response.status_code)\n",
+    );
     recipe
         .fails_with(unchecked, "changes/unauthorized", "check-answers")
         .await;
@@ -213,7 +216,10 @@ async fn chroma_embeds_only_changed_texts_and_follows_a_new_model() {
     assert_eq!(embedded("run --once").await, 3);
     recipe.run("verify").await.assert(0, &[]);
 
-    let unchecked = ("json=body).raise_for_status()", "json=body)");
+    let unchecked = (
+        "json=body).raise_for_status()",
+        "json=body).raise_for_status(401)",
+    );
     recipe
         .fails_with(unchecked, "changes/unauthorized", "FAIL")
         .await;
@@ -252,7 +258,14 @@ async fn a_crm_row_waits_for_its_contact_and_nothing_is_deleted() {
     ]);
     assert_eq!(page["contacts"], contacts);
 
-    let unchecked = ("json=updates).raise_for_status()", "json=updates)");
+    // The SDK stops for a response that the sink ignores, but not for one that it has read.
+    recipe.edit("sink.py", |source| {
+        edited(source, "json=updates).raise_for_status()", "json=updates)")
+    });
+    recipe.build().await;
+    let ignoring = recipe.run("test sink.wasm --only changes/unauthorized");
+    ignoring.await.assert(0, &["passed"]);
+    let unchecked = ("json=updates)", "json=updates).ok");
     recipe
         .fails_with(unchecked, "changes/unauthorized", "check-answers")
         .await;

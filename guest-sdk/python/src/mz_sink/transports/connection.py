@@ -12,8 +12,9 @@ from typing import Any
 
 from mz_sink.errors import SinkError
 from mz_sink.transports import tls
-from mz_sink.transports.exchange import is_timeout, send
+from mz_sink.transports.exchange import is_timeout, send, watch_responses
 from mz_sink.transports.framing import Headers, read_chunks, read_headers
+from mz_sink.unread import ReadMarker, marker_of, watch
 
 
 class HostSocket:
@@ -26,6 +27,7 @@ class HostSocket:
         self._origin = f"{scheme}://{f'[{host}]' if ':' in host else host}:{port}"
         self._request = io.BytesIO()
         self._response: bytes | None = None
+        self.marker: ReadMarker | None = None
         self.settimeout(connection.timeout)
 
     def settimeout(self, timeout: object) -> None:
@@ -48,6 +50,7 @@ class HostSocket:
             except SinkError as error:
                 kind = TimeoutError if is_timeout(error) else ConnectionError
                 raise kind(error.message) from error
+            self.marker = reply.marker
             lines = [f"HTTP/1.1 {reply.status} {responses.get(reply.status, '')}"]
             # The library must not try to reuse this socket. The host keeps connections open.
             lines += ["connection: close", *(f"{name}: {value}" for name, value in reply.headers)]
@@ -76,6 +79,7 @@ def _connect(connection: Any) -> None:
 def patch_http_client(client: ModuleType) -> None:
     """Like the other patches, changes the classes in place, because libraries subclass them."""
     real_request: Callable[..., None] = client.HTTPConnection.request
+    real_getresponse: Callable[..., Any] = client.HTTPConnection.getresponse
 
     def request(connection: Any, *arguments: Any, **options: Any) -> None:
         real_request(connection, *arguments, **options)
@@ -86,11 +90,19 @@ def patch_http_client(client: ModuleType) -> None:
             connection.close()
             raise
 
+    def getresponse(connection: Any) -> Any:
+        # The original closes the connection, which then forgets its socket.
+        socket = connection.sock
+        response = real_getresponse(connection)
+        watch(response, getattr(socket, "marker", None))
+        return response
+
     def connect_securely(connection: Any) -> None:
         tls.check(connection._context)
         connection.sock = HostSocket(connection, "https")
 
     client.HTTPConnection.request = request
+    client.HTTPConnection.getresponse = getresponse
     client.HTTPConnection.connect = _connect
     client.HTTPSConnection.connect = connect_securely
 
@@ -115,6 +127,8 @@ def patch_urllib3(urllib3: ModuleType) -> None:
     urllib3.connection.HTTPSConnection.connect = connect_securely
     # After `Expect: 100-continue`, botocore polls for an early response. There never is one.
     urllib3.util.wait_for_read = lambda *_, **__: False
+    for owner in (urllib3.HTTPConnectionPool, urllib3.PoolManager):
+        watch_responses(owner, "urlopen", lambda response: marker_of(response._original_response))
 
 
 def patch_requests(requests: ModuleType) -> None:
@@ -125,3 +139,4 @@ def patch_requests(requests: ModuleType) -> None:
             tls.check(ca_locations=custom, client_certificate=cert)
 
     requests.adapters.HTTPAdapter.cert_verify = cert_verify
+    watch_responses(requests.Session, "send", lambda response: marker_of(response.raw))

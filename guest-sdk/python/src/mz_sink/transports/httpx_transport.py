@@ -8,7 +8,10 @@ from typing import Any
 
 from mz_sink.errors import SinkError
 from mz_sink.transports import tls
-from mz_sink.transports.exchange import is_timeout, send
+from mz_sink.transports.exchange import is_timeout, send, watch_responses
+
+MARKER = "mz_marker"
+"""The extension of a response that holds its `ReadMarker`."""
 
 
 def patch_httpx(httpx: ModuleType) -> None:
@@ -33,10 +36,16 @@ def patch_httpx(httpx: ModuleType) -> None:
             kind = httpx.ReadError if error.code == "maybe-sent" else httpx.ConnectError
             raise kind(error.message) from error
         headers = [(name.encode(), value.encode()) for name, value in reply.headers]
-        return httpx.Response(reply.status, headers=headers, stream=httpx.ByteStream(reply.body))
+        return httpx.Response(
+            reply.status,
+            headers=headers,
+            stream=httpx.ByteStream(reply.body),
+            extensions={MARKER: reply.marker},
+        )
 
     transport = httpx.HTTPTransport
     transport.handle_request = handle_request
     transport.__enter__ = lambda self: self
     transport.__init__ = initialize
     transport.__exit__ = transport.close = lambda *_, **__: None
+    watch_responses(httpx.Client, "send", lambda response: response.extensions.get(MARKER))

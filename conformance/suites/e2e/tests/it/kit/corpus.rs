@@ -28,8 +28,7 @@ batch
 
 /// Each mistake, a test that catches it, the rule, and a part of the explanation.
 #[rustfmt::skip]
-const CORPUS: [(&str, &str, &str, &str); 18] = [
-    ("returns-the-body", "snapshot/unauthorized", "check-answers", "`response.ok`"),
+const CORPUS: [(&str, &str, &str, &str); 17] = [
     ("logs-the-status", "snapshot/unauthorized", "check-answers", "clients do not throw"),
     ("empty-catch", "snapshot/unauthorized", "check-answers", "a `catch` must rethrow"),
     ("missing-await", "snapshot", "await", "missing `await`"),
@@ -83,6 +82,14 @@ async fn an_ignored_503_loses_no_row_in_the_short_form_and_gets_a_note() {
     let arguments = ["--only", "snapshot/unavailable"];
     let ended = kit("returns-the-body").run(&arguments).await;
     says(&ended, 0, &["note: the sink returned success although"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
+async fn an_ignored_401_stops_the_short_form_and_loses_no_row() {
+    let arguments = ["--only", "snapshot/unauthorized"];
+    let ended = kit("returns-the-body").run(&arguments).await;
+    says(&ended, 0, &["passed"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

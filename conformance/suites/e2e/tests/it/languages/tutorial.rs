@@ -111,13 +111,17 @@ async fn slow_both_sinks_pass_and_fail_without_a_status_check_or_an_await() {
         (
             "typescript",
             rest,
-            edited(rest, "exact) });", "exact) }).then(() => {});"),
+            edited(
+                rest,
+                "exact) });",
+                "exact) }).then(({ ok }) => { void ok; });",
+            ),
             edited(rest, "rows.map", "rows.forEach"),
         ),
         (
             "typescript --events",
             chat,
-            edited(chat, "if (!response.ok)", "// "),
+            edited(chat, "throw new Error", "console.error"),
             edited(chat, "await post", "post"),
         ),
     ] {
