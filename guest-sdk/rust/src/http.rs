@@ -53,7 +53,30 @@ impl Request {
 }
 
 /// An HTTP response with any status, including an error status.
+///
+/// The compiler warns of a response that is dropped, because it may have refused the rows:
+///
+/// ```compile_fail
+/// #![deny(unused_must_use)]
+/// # use mz_sink_guest::{Http, Request, Result};
+/// fn post(http: &impl Http, request: Request) -> Result {
+///     http.send(request)?;
+///     Ok(())
+/// }
+/// ```
+///
+/// Check it with [`Self::success`]:
+///
+/// ```
+/// #![deny(unused_must_use)]
+/// # use mz_sink_guest::{Http, Request, Result};
+/// fn post(http: &impl Http, request: Request) -> Result {
+///     http.send(request)?.success()?;
+///     Ok(())
+/// }
+/// ```
 #[derive(Clone, PartialEq, Eq)]
+#[must_use = "the target may have refused the request; check the response with `success()?`"]
 pub struct Response {
     /// HTTP status code.
     pub status: u16,
@@ -64,19 +87,25 @@ pub struct Response {
 }
 
 impl Response {
-    /// Returns the response if its status is 2xx.
+    /// Returns the response if its status is 2xx, except 207.
     ///
     /// # Errors
     /// [`Error::Retryable`] when the status is 408, 425, 429 or 5xx, with the pause that the server
     /// asked for. [`Error::Permanent`] for all other statuses. The body is not quoted, because it
-    /// may contain row values.
-    pub fn success(self) -> Result<Self, Error> {
+    /// may contain row values. A 207 (Multi-Status) can refuse single rows, so a sink that expects
+    /// one must read its body instead of calling this.
+    pub fn success(self) -> Result<SuccessfulResponse, Error> {
         let failure = Failure::new(
             format!("status-{}", self.status),
             format!("the server responded with status {}", self.status),
         );
         match self.status {
-            200..=299 => Ok(self),
+            207 => Err(Error::permanent(
+                failure.code,
+                "the server responded with status 207, so it may have refused some rows; for that \
+                 status, read the body instead of calling `success()`, and reject those rows",
+            )),
+            200..=299 => Ok(SuccessfulResponse(self)),
             408 | 425 | 429 | 500.. => Err(Error::Retryable(
                 failure.retry_after_ms(self.retry_after_ms()),
             )),
@@ -122,6 +151,25 @@ impl Response {
         // If the date has passed, no pause is necessary.
         let pause = date("retry-after")?.duration_since(date("date")?);
         Some(pause.unwrap_or_default().as_millis() as u64)
+    }
+}
+
+/// A response that has passed [`Response::success`], and may therefore be dropped.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SuccessfulResponse(Response);
+
+impl SuccessfulResponse {
+    /// Returns the response, for example to take its body.
+    pub fn into_inner(self) -> Response {
+        self.0
+    }
+}
+
+impl std::ops::Deref for SuccessfulResponse {
+    type Target = Response;
+
+    fn deref(&self) -> &Response {
+        &self.0
     }
 }
 

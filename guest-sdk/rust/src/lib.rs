@@ -118,7 +118,7 @@ mod view;
 #[doc(hidden)]
 pub mod wording;
 
-pub use self::http::{Exchange, Http, HttpError, Request, Response};
+pub use self::http::{Exchange, Http, HttpError, Request, Response, SuccessfulResponse};
 pub use batch::{Batch, Info};
 pub use capability::{Clock, Level, Log, Random};
 pub use chunk::{

@@ -81,7 +81,7 @@ fn vector_field<H: Http>(client: &Client<H>, config: &Config, size: u32) -> Resu
     let response = exchange.map_err(Trouble::of_idempotent)?.wait();
     let response = response.map_err(|error| crate::client::unanswered(error).of_idempotent())?;
     let response = match response.status {
-        408 | 429 | 500.. => response.success()?,
+        408 | 429 | 500.. => response.success()?.into_inner(),
         _ => response,
     };
     Ok(match response.header("x-elastic-product") {

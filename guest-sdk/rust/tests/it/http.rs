@@ -12,6 +12,16 @@ fn response(headers: &[(&str, &str)]) -> Response {
 }
 
 #[test]
+fn a_207_is_no_success() {
+    let mut response = response(&[]);
+    response.status = 207;
+    let Err(Error::Permanent(failure)) = response.success() else {
+        panic!("a 207 must stop the sink");
+    };
+    assert_eq!(failure.code, "status-207");
+}
+
+#[test]
 fn statuses_are_classified_as_in_every_sdk() {
     let table = std::fs::read_to_string("../../conformance/fixtures/vectors/http_statuses.txt");
     let table = table.unwrap();
