@@ -18,26 +18,17 @@ fn configured(config: &Config, key: &str, op: Op) -> Option<Action> {
         .copied()
 }
 
-/// Advice for responses that report failures of single events.
-pub(crate) const SET_RESULTS: &str = "Set sink.results to where the response has each event's status, \
-    or set sink.statuses = { 207 = \"done\" } if the endpoint never refuses single events";
-
-/// Whether a 207 (Multi-Status) counts as delivery although no setting says how to read it.
-pub(crate) fn ignores_multi_status(config: &Config, op: Op) -> bool {
-    config.results.is_none()
-        && configured(config, "207", op).is_none()
-        && action(config, 207, op) == Action::Done
-}
-
 /// Whether a request with several events is sent again in halves.
 pub(crate) fn splits(config: &Config, status: u16, op: Op) -> bool {
     status == 413 && matches!(configured(config, "413", op), None | Some(Action::Reject))
 }
 
 pub(crate) fn action(config: &Config, status: u16, op: Op) -> Action {
-    // These statuses concern the endpoint and not a change, so a setting for `4xx` does not include
+    // These statuses say nothing about a single change, so a setting for their class does not include
     // them.
     let specific = match status {
+        // A 207 (Multi-Status) can refuse some of the events, and only its body says which.
+        207 if config.results.is_none() => Some(Action::Stop),
         // Some endpoints respond with 409 to a repeated request that they are still processing.
         407 | 408 | 409 | 421 | 425 | 429 => Some(Action::Retry),
         401 | 403 | 410 | 411 | 426 => Some(Action::Stop),
@@ -162,6 +153,12 @@ pub(crate) fn describe(status: u16, http_status: u16, action: Action, op: Op) ->
             Some("redirects are not followed; set sink.url to the new address".into())
         }
         _ if action != Action::Stop => None,
+        207 => Some(format!(
+            "it may have refused some events; with request_per = \"batch\", set sink.results to where \
+             the response has each event's status; if the endpoint never refuses single events, or \
+             sink.failure detects that, {}",
+            treat_as("done")
+        )),
         303 => Some(format!(
             "redirects are not followed; if this means that the event was accepted, {}, and \
              otherwise set sink.url to the new address",

@@ -10,7 +10,6 @@ use crate::change::Change;
 use crate::config::{Config, DeleteOverrides, RequestPer, Selection};
 use crate::endpoint::{Endpoint, Event};
 use crate::group::{Grouper, WINDOW_BYTES, last_of_each_key};
-use crate::responses::{SET_RESULTS, ignores_multi_status};
 use crate::transport::WebhookTransport;
 use crate::when::When;
 
@@ -149,18 +148,10 @@ impl<H: Http + Clock + Log> Sink for Webhook<H> {
 impl<H: Http + Clock + Log> Diagnose for Webhook<H> {
     fn diagnose(&mut self) -> Result<Vec<String>> {
         let config = &self.context.config;
-        let may_lose_events =
-            config.request_per == RequestPer::Batch && ignores_multi_status(config, Op::Put);
-        let multi_status = may_lose_events.then(|| {
-            format!("every 2xx, including 207, counts as delivery of all events in the request. {SET_RESULTS}")
-        });
         // Without a body of its own, `[sink.delete]` would repeat the warning about `sink.body`.
         let has_delete_body = config.delete.iter().any(|delete| delete.body.is_some());
         let deletes = self.delete_endpoint.iter().filter(|_| has_delete_body);
         let bodies = [&self.endpoint].into_iter().chain(deletes);
-        Ok(multi_status
-            .into_iter()
-            .chain(bodies.filter_map(Endpoint::warning))
-            .collect())
+        Ok(bodies.filter_map(Endpoint::warning).collect())
     }
 }

@@ -8,7 +8,7 @@ use mz_sink_guest::{Clock, Failure, HttpError, Info, Level, Log, Request, Respon
 
 use crate::config::{Action, Config, RequestPer};
 use crate::endpoint::Event;
-use crate::responses::{self, SET_RESULTS, Statuses};
+use crate::responses::{self, Statuses};
 
 impl Deliverable for Event<'_> {
     fn id(&self) -> RowId {
@@ -33,7 +33,6 @@ pub(crate) struct WebhookTransport<'a, H> {
     config: &'a Config,
     info: Info,
     has_logged_split: bool,
-    has_logged_multi_status: bool,
 }
 
 impl<'a, H: Log> WebhookTransport<'a, H> {
@@ -43,7 +42,6 @@ impl<'a, H: Log> WebhookTransport<'a, H> {
             config,
             info,
             has_logged_split: false,
-            has_logged_multi_status: false,
         }
     }
 
@@ -112,16 +110,6 @@ impl<'a, H: Clock + Log> Transport for WebhookTransport<'a, H> {
             Statuses::Whole(status) => vec![status; events.len()],
             Statuses::PerEvent(statuses) => statuses,
         };
-        if statuses.contains(&207)
-            && responses::ignores_multi_status(config, first_op)
-            && !std::mem::replace(&mut self.has_logged_multi_status, true)
-        {
-            let message = format!(
-                "the endpoint responded with 207, so it may have refused some events, but all count as \
-                 delivered. {SET_RESULTS}"
-            );
-            self.host.log(Level::Warn, &message, &[]);
-        }
         let (mut outcomes, mut is_throttled) = (Vec::new(), false);
         for (event, status) in events.iter().zip(statuses) {
             let action = responses::action(config, status, event.change.op);

@@ -49,28 +49,45 @@ fn write(host: &Host, mut config: Value) -> (Result, Vec<u64>, Vec<String>) {
     (written, batch.1, sink.diagnose().unwrap())
 }
 
+/// Writes four events to an endpoint that responds with 207 and a result for two events.
+fn write_with_multi_status(config: Value) -> (Result, Vec<u64>) {
+    let host = Host::default();
+    let body = r#"{"items":[{"status":200},{"status":207}]}"#;
+    host.responses
+        .replace(vec![json!([207, [], body]); 4].into());
+    let (written, acknowledged, checked) = write(&host, config);
+    assert_eq!((host.warnings.take(), checked), (vec![], vec![]));
+    (written, acknowledged)
+}
+
 #[test]
-fn a_207_that_no_setting_explains_is_a_warning_that_names_results() {
-    for (mut config, warnings) in [
-        (json!({}), 1),
-        (json!({ "statuses": { "2xx": "done" } }), 1),
-        (json!({ "statuses": { "207": "done" } }), 0),
-        (
-            json!({ "results": { "field": "/items", "status": "/status" } }),
-            0,
-        ),
+fn a_207_that_no_setting_explains_stops_the_sink_and_delivers_nothing() {
+    for config in [
+        json!({}),
+        json!({ "request_per": "batch" }),
+        json!({ "request_per": "batch", "statuses": { "2xx": "done" } }),
+        json!({ "failure": { "field": "/error" } }),
     ] {
-        (config["request_per"], config["max_events"]) = (json!("batch"), json!(2));
-        let host = Host::default();
-        let body = r#"{"items":[{"status":200},{"status":200}]}"#;
-        host.responses
-            .replace(vec![json!([207, [], body]); 2].into());
-        let (written, _, checked) = write(&host, config);
-        written.unwrap();
-        for found in [host.warnings.take(), checked] {
-            assert_eq!(found.len(), warnings, "{found:?}");
-            assert!(found.iter().all(|warning| warning.contains("sink.results")));
+        let (written, acknowledged) = write_with_multi_status(config);
+        let Err(Error::Permanent(failure)) = written else {
+            panic!("{written:?}");
+        };
+        assert_eq!((&*failure.code, acknowledged), ("http-207", vec![]));
+        for advice in ["sink.results", r#"sink.statuses = { 207 = "done" }"#] {
+            assert!(failure.message.contains(advice), "{failure:?}");
         }
+    }
+}
+
+#[test]
+fn a_207_is_delivery_if_results_or_statuses_says_so() {
+    let results = json!({ "field": "/items", "status": "/status" });
+    for config in [
+        json!({ "statuses": { "207": "done" } }),
+        json!({ "request_per": "batch", "statuses": { "207": "done" } }),
+        json!({ "request_per": "batch", "max_events": 2, "results": results }),
+    ] {
+        write_with_multi_status(config).0.unwrap();
     }
 }
 

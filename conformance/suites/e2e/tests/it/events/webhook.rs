@@ -226,7 +226,6 @@ async fn events_can_come_together_and_a_snapshot_can_be_left_out() {
     events
         .until(&mut host, "three events", |_| events.read().len() == 3)
         .await;
-    host.until_logged("including 207").await;
     stopped(host).await;
     let received = events.receiver.received();
     assert_eq!(received.len(), 1, "{received:?}");
