@@ -164,6 +164,7 @@ impl<H: Redis + Log> Sink for StreamsSink<H> {
 fn claim(streams: &[Pattern]) -> Claim<'_> {
     Claim {
         patterns: streams,
+        layouts: &[],
         snapshots: &[],
         takes_over: false,
         expiry: const { &BTreeMap::new() },

@@ -3,7 +3,9 @@
 pub(crate) use mz_sink_guest::wording::invalid;
 use mz_sink_guest::{Chunk, ColumnType, Log, Result, Values, View};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
-use redis_fence::{Action, Pattern, Shape, report_all, split_template};
+use redis_fence::{
+    Action, KeyColumn, Pattern, Shape, StoredLayout, ValueFormat, report_all, split_template,
+};
 
 use crate::expiry::ExpiryPolicy;
 use crate::settings::{RowFormat, Settings, ViewSettings};
@@ -149,6 +151,22 @@ impl Layout {
             codecs,
             expiry,
         })
+    }
+
+    /// What the sink records of this layout, to recognise its keys after the settings have changed.
+    pub fn stored(&self) -> StoredLayout {
+        let key_columns = self.key_columns.iter().map(|&column| KeyColumn {
+            name: self.view.columns[column].name.clone(),
+            is_verbatim: self.codecs[column].is_verbatim(),
+        });
+        StoredLayout {
+            pattern: self.pattern.clone(),
+            format: match self.format {
+                Format::Row(RowFormat::Json) => ValueFormat::Json(key_columns.collect()),
+                Format::Row(RowFormat::Hash) => ValueFormat::Hash(key_columns.collect()),
+                Format::Column(_) => ValueFormat::String,
+            },
+        }
     }
 
     /// `None` if a key column is NULL.

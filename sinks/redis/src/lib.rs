@@ -5,10 +5,12 @@
 //!   snapshot: claim the patterns ─> write the rows in place ─> sweep the keys that were not written
 //! ```
 //!
-//! The sink owns the keys that match its patterns, and touches no others. No two sinks own the same key.
+//! The sink touches only keys that match its patterns, and sweeps only those whose values it could have
+//! written. No two sinks own the same key.
 
 mod expiry;
 mod layout;
+mod own_keys;
 mod read_back;
 mod settings;
 mod sink;

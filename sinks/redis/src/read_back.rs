@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use mz_sink_guest::json::push_text;
-use mz_sink_guest::redis::{Command, Redis, RedisError, Reply};
+use mz_sink_guest::redis::{Command, Redis, Reply};
 use mz_sink_guest::text::Type;
 use mz_sink_guest::{ColumnType, Error, Log, Page, ReadBack, Result, mistyped};
 use redis_fence::{Cursor, SCAN_COUNT};
@@ -12,11 +12,12 @@ use serde_json::value::RawValue;
 
 use crate::expiry::StoredExpiry;
 use crate::layout::{Format, Layout};
+use crate::own_keys::read_some;
 use crate::settings::RowFormat;
 use crate::sink::RedisSink;
 use crate::sweep;
 
-/// Stands for every value of a key that has another type, no JSON object or a wrong expiry, so that the row differs.
+/// Stands for every value of a key that has a wrong expiry, so that the row differs.
 const UNREADABLE: &[u8] = b"(unreadable)";
 
 /// The most names of extra fields that a row reports.
@@ -61,47 +62,37 @@ impl<H: Redis + Log> ReadBack for RedisSink<H> {
         } else {
             "GET"
         };
-        let mut count = position.keys.len().min(max);
-        let replies = loop {
-            let commands = position.keys[..count].iter().map(|key| {
-                if layout.expiry.is_set() {
-                    Command::eval(READ_WITH_EXPIRY, vec![key.clone()]).arg(name)
-                } else {
-                    Command::new(name).arg(&**key)
-                }
-            });
-            match self
-                .store
-                .host
-                .pipeline(&self.store.connection, commands.collect())
-            {
-                Err(RedisError::Limit(_)) if count > 1 => count = count.div_ceil(4),
-                Err(RedisError::OutcomeUnknown(message)) => {
-                    return Err(Error::retryable("redis-unavailable", message));
-                }
-                replies => break replies?,
+        let count = position.keys.len().min(max);
+        let replies = read_some(&self.store, &position.keys[..count], |key| {
+            if layout.expiry.is_set() {
+                Command::eval(READ_WITH_EXPIRY, vec![key.into()]).arg(name)
+            } else {
+                Command::new(name).arg(key)
             }
-        };
+        })?;
         let mut rows = vec![b'['];
         if after.is_none() && layout.expiry.is_set() {
             serde_json::to_writer(&mut rows, &self.expiry_declaration(layout)?)?;
         }
         let mut declarations = Some(declarations(layout));
-        for (key, reply) in position.keys.drain(..count).zip(replies) {
+        for (key, reply) in position.keys.drain(..replies.len()).zip(replies) {
             let (reply, expiry) = if layout.expiry.is_set() {
                 split_expiry(reply)?
             } else {
                 (reply, None)
             };
             let reply = match reply {
-                Reply::Error(error) if error.starts_with("WRONGTYPE") => None,
+                Reply::Error(error) if error.starts_with("WRONGTYPE") => continue,
                 // The key was deleted after the SCAN.
                 Reply::Nil => continue,
                 Reply::Array(fields) if fields.is_empty() => continue,
-                reply => Some(reply.checked()?),
+                reply => reply.checked()?,
+            };
+            let Some(row) = StoredRow::parse(layout, &key, reply) else {
+                continue;
             };
             rows.extend((rows.len() > 1).then_some(b','));
-            push_row(layout, &key, reply, expiry, &mut rows);
+            row.push(layout, expiry, &mut rows);
             if let Some(members) = declarations.take() {
                 rows.pop();
                 rows.extend(format!(",{members}}}").bytes());
@@ -174,68 +165,82 @@ fn split_expiry(reply: Reply) -> Result<(Reply, Option<StoredExpiry>)> {
     }
 }
 
-/// The key columns come from the key, because a repair must find it again.
-fn push_row(
-    layout: &Layout,
-    key: &[u8],
-    reply: Option<Reply>,
-    expiry: Option<StoredExpiry>,
-    out: &mut Vec<u8>,
-) {
-    let key_values = layout.pattern.parse(key).unwrap_or_default();
-    let mut extra = Vec::new();
-    let mut stored = reply.and_then(|reply| stored_values(layout, reply, &mut extra));
-    let mut from_key = BTreeMap::new();
-    for (&column, value) in layout.key_columns.iter().zip(key_values) {
-        let mut json = Vec::new();
-        layout.codecs[column].push_key_read_back(&value, &mut json);
-        let copy = stored.as_ref().and_then(|values| values.get(&column));
-        match copy.map(|copy| (unquoted(copy), copy)) {
-            // The stored value may spell negative zero differently from the key, so keep its
-            // spelling.
-            Some((b"-0" | b"-0.0", copy)) if value == b"-0" => json.clone_from(copy),
-            Some((copy, _)) if copy == unquoted(&json) => {}
-            Some((_, copy)) if layout.codecs[column].is_typed_copy(&value, copy) => {}
-            None if matches!(layout.format, Format::Column(_)) => {}
-            _ => stored = None,
+/// A key and its value. The columns are in the JSON form of the contract, by their index.
+struct StoredRow {
+    /// The key columns come from the key, because a repair must find it again.
+    from_key: BTreeMap<usize, Vec<u8>>,
+    values: BTreeMap<usize, Vec<u8>>,
+    /// The names of fields that are no columns, and of missing JSON members.
+    extra: Vec<String>,
+}
+
+impl StoredRow {
+    /// Returns `None` if the layout cannot have written the value. Such a key is not a row, so a repair
+    /// leaves it alone unless the view has a row for it.
+    fn parse(layout: &Layout, key: &[u8], reply: Reply) -> Option<Self> {
+        let mut extra = Vec::new();
+        let values = stored_values(layout, reply, &mut extra)?;
+        let mut from_key = BTreeMap::new();
+        for (&column, value) in layout.key_columns.iter().zip(layout.pattern.parse(key)?) {
+            let mut json = Vec::new();
+            layout.codecs[column].push_key_read_back(&value, &mut json);
+            match values.get(&column).map(|copy| (unquoted(copy), copy)) {
+                // The stored value may spell negative zero differently from the key, so keep its
+                // spelling.
+                Some((b"-0" | b"-0.0", copy)) if value == b"-0" => json.clone_from(copy),
+                Some((copy, _)) if copy == unquoted(&json) => {}
+                Some((_, copy)) if layout.codecs[column].is_typed_copy(&value, copy) => {}
+                _ if matches!(layout.format, Format::Column(_)) => {}
+                _ => return None,
+            }
+            from_key.insert(column, json);
         }
-        from_key.insert(column, json);
+        Some(Self {
+            from_key,
+            values,
+            extra,
+        })
     }
-    if let (Some(values), Some(expiry)) = (&stored, expiry) {
+
+    fn expires_correctly(&self, layout: &Layout, expiry: StoredExpiry) -> bool {
         let column = layout.expiry.column;
-        let time = column.and_then(|column| from_key.get(&column).or(values.get(&column)));
+        let time =
+            column.and_then(|column| self.from_key.get(&column).or(self.values.get(&column)));
         let is_unknown =
             column.is_some() && time.is_none() && matches!(layout.format, Format::Column(_));
         let time = time
             .filter(|json| *json != b"null")
             .map(|json| unquoted(json));
-        if !is_unknown && !layout.expiry.is_met(&layout.view, time, expiry) {
-            stored = None;
-        }
+        is_unknown || layout.expiry.is_met(&layout.view, time, expiry)
     }
-    let start = out.len();
-    if !extra.is_empty() {
-        extra.sort();
-        extra.truncate(MAX_EXTRA);
-        out.extend(format!(r#"{{"mz:extra":{}"#, serde_json::json!(extra)).bytes());
-    }
-    for (column, codec) in layout.codecs.iter().enumerate() {
-        if matches!(layout.format, Format::Column(only) if only != column)
-            && !from_key.contains_key(&column)
-        {
-            continue;
+
+    /// Appends the row as a JSON object.
+    fn push(mut self, layout: &Layout, expiry: Option<StoredExpiry>, out: &mut Vec<u8>) {
+        let is_readable = expiry.is_none_or(|expiry| self.expires_correctly(layout, expiry));
+        let start = out.len();
+        if !self.extra.is_empty() {
+            self.extra.sort();
+            self.extra.truncate(MAX_EXTRA);
+            out.extend(format!(r#"{{"mz:extra":{}"#, serde_json::json!(self.extra)).bytes());
         }
-        out.push(if out.len() == start { b'{' } else { b',' });
-        out.extend_from_slice(&codec.member);
-        match (from_key.get(&column), &stored) {
-            (Some(json), _) => out.extend_from_slice(json),
-            (None, Some(values)) => {
-                out.extend_from_slice(values.get(&column).map_or(b"null", |json| json))
+        for (column, codec) in layout.codecs.iter().enumerate() {
+            if matches!(layout.format, Format::Column(only) if only != column)
+                && !self.from_key.contains_key(&column)
+            {
+                continue;
             }
-            (None, None) => push_text(UNREADABLE, out),
+            out.push(if out.len() == start { b'{' } else { b',' });
+            out.extend_from_slice(&codec.member);
+            match self.from_key.get(&column) {
+                Some(json) => out.extend_from_slice(json),
+                None if is_readable => {
+                    out.extend_from_slice(self.values.get(&column).map_or(b"null", |json| json))
+                }
+                None => push_text(UNREADABLE, out),
+            }
         }
+        out.push(b'}');
     }
-    out.push(b'}');
 }
 
 fn unquoted(json: &[u8]) -> &[u8] {

@@ -105,6 +105,7 @@ fn write_batch<H: Redis + Log>(
         return write.commit(next, None);
     }
     let patterns = Vec::from_iter(layouts.iter().map(|layout| layout.pattern.clone()));
+    let current = Vec::from_iter(layouts.iter().map(Layout::stored));
     let mut owner = store.owner()?;
     // The keys of a removed view are deleted one write after its entry leaves the checkpoint. Until
     // then, a worker that still writes the view may win the checkpoint.
@@ -125,22 +126,23 @@ fn write_batch<H: Redis + Log>(
     let mut write = Write::begin(store, expected, next)?;
     let claim = Claim {
         patterns: &patterns,
+        layouts: &current,
         snapshots: &snapshots,
         takes_over: settings.existing_keys == ExistingKeys::Replace,
         expiry: &expiry::rules(write.store, owner.expiry(), layouts, &snapshots)?,
     };
     let check =
         |store: &Store<H>, candidate: &Candidate<'_>| check_existing_keys(store, candidate, &claim);
-    if reshapes || !write.store.holds(&patterns, info.upper)? {
+    let is_recorded = current.iter().all(|layout| owner.has_recorded(layout));
+    if reshapes || !is_recorded || !write.store.holds(&patterns, info.upper)? {
         write.claim(&claim, check)?;
         owner = write.store.owner()?;
     }
     let mut vacant = owner.vacant().to_vec();
-    let mut owned = owner.owned;
     let mut stale = Vec::new();
     if reshapes {
         write.fence_all_slots()?;
-        for pattern in owned.iter().filter(|pattern| is_replaced(pattern)) {
+        for pattern in owner.owned.iter().filter(|pattern| is_replaced(pattern)) {
             if !vacant.contains(pattern) && any_key(write.store, pattern, |_| true)? {
                 stale.push(pattern.clone());
             }
@@ -166,9 +168,10 @@ fn write_batch<H: Redis + Log>(
                 .iter()
                 .any(|(_, layout)| layout.pattern.matches(key))
         };
+        let recorded = owner.layouts(&current);
         loop {
             written.seal();
-            sweep(&mut write, &stale, |key| {
+            sweep(&mut write, &stale, &recorded, |key| {
                 written.keeps(key) || is_continued(key)
             })?;
             if !written.next_pass() {
@@ -177,9 +180,15 @@ fn write_batch<H: Redis + Log>(
             collect_keys(batch, layouts, written)?;
         }
     }
-    owned.retain(|pattern| !is_replaced(pattern) || snapshots.contains(&pattern));
     write.detect_loss()?;
-    write.commit(next, reshapes.then_some(&owned))?;
+    if reshapes {
+        // The first row of a vacant pattern has changed the record.
+        let mut owner = write.store.owner()?;
+        owner.forget_replaced(is_replaced, &current);
+        write.commit(next, Some(&owner))?;
+    } else {
+        write.commit(next, None)?;
+    }
     for pattern in stale.iter().filter(|pattern| {
         layouts
             .iter()
@@ -305,6 +314,7 @@ impl<H: Redis + Log> Diagnose for RedisSink<H> {
         let patterns = Vec::from_iter(self.layouts.iter().map(|layout| layout.pattern.clone()));
         let claim = Claim {
             patterns: &patterns,
+            layouts: &[],
             snapshots: &Vec::from_iter(&patterns),
             takes_over: self.settings.existing_keys == ExistingKeys::Replace,
             expiry: &Default::default(),
@@ -318,7 +328,7 @@ impl<H: Redis + Log> Diagnose for RedisSink<H> {
 
 impl<H: Redis + Log> Retire for RedisSink<H> {
     fn belongings(&mut self) -> Result<Vec<String>> {
-        let (owned, foreign) = self.store.removable(false)?;
+        let (owner, foreign) = self.store.removable(false)?;
         let describe = |pattern: &Pattern| {
             let is_shared = foreign.iter().any(|other| !other.is_disjoint(pattern));
             let exception = if is_shared {
@@ -328,15 +338,16 @@ impl<H: Redis + Log> Retire for RedisSink<H> {
             };
             format!("keys {}{exception}", pattern.glob())
         };
-        Ok(owned.iter().map(describe).collect())
+        Ok(owner.owned.iter().map(describe).collect())
     }
 
     fn retire(&mut self, expected: &str, keep_data: bool) -> Result {
+        let current = Vec::from_iter(self.layouts.iter().map(Layout::stored));
         self.store.attempt(|store| {
             if !keep_data {
-                let (owned, foreign) = store.removable(true)?;
+                let (owner, foreign) = store.removable(true)?;
                 let mut write = Write::begin(store, Some(expected), expected)?;
-                sweep(&mut write, &owned, |key| {
+                sweep(&mut write, &owner.owned, &owner.layouts(&current), |key| {
                     foreign.iter().any(|other| other.matches(key))
                 })?;
                 write.confirm()?;

@@ -4,7 +4,11 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 
 use mz_sink_guest::Result;
 use mz_sink_guest::redis::Redis;
-use redis_fence::{Action, Cursor, FULL_SCAN_COUNT, Operation, Pattern, Store, Write};
+use redis_fence::{
+    Action, Cursor, FULL_SCAN_COUNT, Operation, Pattern, Store, StoredLayout, Write,
+};
+
+use crate::own_keys::own_keys;
 
 /// The digests of this many keys take 64 MiB. A larger snapshot is swept in several passes.
 const KEYS_PER_PASS: u64 = 8 << 20;
@@ -42,17 +46,19 @@ pub(crate) fn any_key(
     Ok(false)
 }
 
-/// Deletes the keys of the patterns, except those that `is_live` accepts.
+/// Deletes the keys of the patterns that one of the layouts could have written, except those that `is_live` accepts.
 pub(crate) fn sweep(
     write: &mut Write<impl Redis>,
     patterns: &[Pattern],
+    layouts: &[StoredLayout],
     is_live: impl Fn(&[u8]) -> bool,
 ) -> Result {
     write.flush()?;
     for pattern in patterns {
         let mut cursor = start();
-        while let Some(keys) = scan(write.store, pattern, &mut cursor, FULL_SCAN_COUNT)? {
-            for key in keys.into_iter().filter(|key| !is_live(key)) {
+        while let Some(mut keys) = scan(write.store, pattern, &mut cursor, FULL_SCAN_COUNT)? {
+            keys.retain(|key| !is_live(key));
+            for key in own_keys(write.store, layouts, keys)? {
                 write.push(Operation::new(key, Action::Delete))?;
             }
         }

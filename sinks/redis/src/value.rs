@@ -48,6 +48,19 @@ impl Codec {
         }
     }
 
+    /// Whether a JSON member and a hash field always have the text of [`Self::push_plain`].
+    pub fn is_verbatim(&self) -> bool {
+        let has_other_form = matches!(
+            self.ty,
+            ColumnType::Bytes | ColumnType::Json | ColumnType::Float32 | ColumnType::Float64
+        );
+        let is_typed_time = matches!(
+            self.value_type,
+            Some(Type::Date | Type::Timestamp | Type::TimestampTz)
+        );
+        !(has_other_form || is_typed_time || self.is_typed_container())
+    }
+
     fn is_typed_container(&self) -> bool {
         self.value_type.as_ref().is_some_and(Type::is_container)
     }

@@ -24,6 +24,7 @@ use mz_sink_guest::{Error, Level, Log, Result};
 use crate::ownership::{ExpiryRule, Owner, Peers, peers_denied, unless_denied};
 use crate::pattern::Pattern;
 use crate::store::{READ_PEERS, Store, outcome, state_key};
+use crate::stored_layout::{StoredLayout, ValueFormat};
 use crate::write::Write;
 
 const DISPLACE: &str = include_str!("lua/displace.lua");
@@ -32,6 +33,8 @@ const DISPLACE: &str = include_str!("lua/displace.lua");
 pub struct Claim<'a> {
     /// The patterns or streams of all views.
     pub patterns: &'a [Pattern],
+    /// The layouts of all views that are not streams.
+    pub layouts: &'a [StoredLayout],
     /// The patterns that get a snapshot in this write.
     pub snapshots: &'a [&'a Pattern],
     /// Whether a snapshot may take its keys from another sink.
@@ -142,6 +145,7 @@ impl<H: Redis + Log> Write<'_, H> {
         own.record.claiming.clear();
         match result {
             Ok(()) => {
+                record_layouts(&mut own, claim, &new);
                 let (streams, rows): (Vec<_>, _) = new.into_iter().partition(Pattern::is_stream);
                 own.record.is_exclusive |= own.owned.is_empty();
                 own.record.expiry.clone_from(claim.expiry);
@@ -301,6 +305,30 @@ impl<H: Redis + Log> Write<'_, H> {
             .args([&*owned, &ownership, self.ticket()]);
         let ticket = outcome(self.store.read(command)?)?.pop().flatten();
         Ok(ticket.unwrap_or_default())
+    }
+}
+
+/// Adds the layouts of `claim` to those that `own` may have written. `new` are the patterns that it gains.
+fn record_layouts(own: &mut Owner, claim: &Claim<'_>, new: &[Pattern]) {
+    let (snapshots, continued): (Vec<_>, Vec<_>) = claim
+        .layouts
+        .iter()
+        .partition(|layout| claim.snapshots.contains(&&layout.pattern));
+    // The host continues a view only with the settings that its keys were written with.
+    for layout in continued {
+        own.record_layout(layout.clone());
+    }
+    for layout in own.layouts(claim.layouts) {
+        own.record_layout(layout);
+    }
+    for layout in snapshots {
+        own.record_layout(layout.clone());
+        if claim.takes_over && new.contains(&layout.pattern) {
+            own.record_layout(StoredLayout {
+                pattern: layout.pattern.clone(),
+                format: ValueFormat::Any,
+            });
+        }
     }
 }
 

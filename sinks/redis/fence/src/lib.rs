@@ -27,6 +27,7 @@ mod receipt;
 mod shape;
 mod slots;
 mod store;
+mod stored_layout;
 mod watch;
 mod write;
 
@@ -38,4 +39,5 @@ pub use pattern::{Pattern, split_template};
 pub use receipt::Receipt;
 pub use shape::Shape;
 pub use store::{Cursor, FULL_SCAN_COUNT, KEY_PREFIX, SCAN_COUNT, Store};
+pub use stored_layout::{KeyColumn, StoredLayout, ValueFormat};
 pub use write::Write;

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::claim::displaced;
 use crate::pattern::Pattern;
 use crate::store::{Cursor, FULL_SCAN_COUNT, KEY_PREFIX, READ_PEERS, SLOTS_PER_CALL, State, Store};
+use crate::stored_layout::StoredLayout;
 
 /// SCAN without the markers of retired sinks, of which the test kit leaves hundreds.
 const PEERS: &str = include_str!("lua/peers.lua");
@@ -28,6 +29,9 @@ pub(crate) struct Record {
     /// The patterns in `owned` that it has not written to. Any key there is someone else's.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub vacant: Vec<Pattern>,
+    /// The formats that it may have written under the patterns in `owned`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub layouts: Vec<StoredLayout>,
     /// How the keys of each view expire, as of its last snapshot.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub expiry: BTreeMap<String, ExpiryRule>,
@@ -104,6 +108,9 @@ impl Owner {
         self.owned.retain(is_kept);
         self.record.vacant.retain(is_kept);
         self.record.streams.retain(is_kept);
+        self.record
+            .layouts
+            .retain(|layout| is_kept(&layout.pattern));
     }
 
     /// The committed frontier, if there is one.
@@ -237,12 +244,13 @@ impl<H: Redis> Store<H> {
         Ok(peers)
     }
 
-    /// The patterns whose keys a removal deletes, and the overlapping ones of other sinks, whose keys it keeps.
+    /// This sink with only the patterns whose keys a removal deletes, and the overlapping patterns of other
+    /// sinks, whose keys it keeps.
     /// With `needs_proof`, this fails if a sink that the ACL hides could own some of the keys.
-    pub fn removable(&self, needs_proof: bool) -> Result<(Vec<Pattern>, Vec<Pattern>)> {
+    pub fn removable(&self, needs_proof: bool) -> Result<(Owner, Vec<Pattern>)> {
         let mut own = self.with_copies(self.owner()?)?;
         if own.owned.is_empty() {
-            return Ok(Default::default());
+            return Ok((own, Vec::new()));
         }
         let peers = self.peers()?;
         if peers.is_incomplete {
@@ -264,7 +272,7 @@ impl<H: Redis> Store<H> {
             }
         }
         foreign.retain(|pattern| own.overlaps(pattern));
-        Ok((own.owned, foreign))
+        Ok((own, foreign))
     }
 }
 

@@ -63,7 +63,7 @@ impl Pattern {
         let prefix = literals.remove(0);
         if prefix.is_empty() {
             return Err(
-                "must begin with a prefix, as in `user:{id}`, because the sink owns every key that matches it",
+                "must begin with a prefix, as in `user:{id}`, so that its keys can be told from all others",
             );
         }
         let is_separator = |text: &String| {

@@ -8,7 +8,7 @@ use mz_sink_guest::{Error, Result};
 
 use crate::memory::{self, is_out_of_memory};
 use crate::operation::{self, Operation};
-use crate::ownership::Record;
+use crate::ownership::{Owner, Record};
 use crate::pattern::Pattern;
 use crate::receipt::{Piece, Receipt, count_entries};
 use crate::slots::{self, SLOTS};
@@ -347,9 +347,9 @@ impl<'a, H: Redis> Write<'a, H> {
         Ok(())
     }
 
-    /// Stores the checkpoint and, if given, the patterns that the sink owns. On one primary, this is atomic with the
+    /// Stores the checkpoint and, if given, what the sink owns. On one primary, this is atomic with the
     /// operations that were not sent yet.
-    pub fn commit(&mut self, next: &str, owned: Option<&[Pattern]>) -> Result {
+    pub fn commit(&mut self, next: &str, owner: Option<&Owner>) -> Result {
         self.finish_pieces(0)?;
         if self.store.tags.is_some() {
             // Confirm after the probes of `detect_loss`, so that the next batch detects any later
@@ -364,7 +364,10 @@ impl<'a, H: Redis> Write<'a, H> {
             // A claim races with the tickets of a running worker, and needs only the expected checkpoint.
             self.previous.clear();
         }
-        let owned = owned.map(serde_json::to_string).transpose()?;
+        let owned = owner.map(|owner| serde_json::to_string(&owner.owned));
+        let owned = owned.transpose()?;
+        let ownership = owner.map(|owner| serde_json::to_string(&owner.record));
+        let ownership = ownership.transpose()?.unwrap_or_default();
         self.store_copies(owned.as_deref())?;
         let (mut operations, mut is_forced) = (self.take(), false);
         if self.store.is_full {
@@ -377,7 +380,7 @@ impl<'a, H: Redis> Write<'a, H> {
                 growing
             };
         }
-        let fields = [next, owned.as_deref().unwrap_or_default(), ""];
+        let fields = [next, owned.as_deref().unwrap_or_default(), &ownership];
         let piece = self.piece(fields, operations, is_forced);
         let reply = self.store.host.command(&self.store.connection, piece)?;
         self.store.state.update(reply.checked()?)

@@ -124,7 +124,7 @@ async fn only_its_own_keys_are_repaired_swept_moved_and_retired() {
             "LPUSH user:2 x",
             "SET user:3 nonsense",
             r#"SET user:4 {"k":5,"v":"v4"}"#,
-            "SET user:9999 {}",
+            r#"SET user:9999 {"k":9999}"#,
         ] {
             node.cli(&command.split(' ').collect::<Vec<_>>())
                 .await
