@@ -3,12 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use url::Url;
-
 use super::file::{Commit, MOST_ATTEMPTS};
 use super::signing::SigningScheme;
 use super::source::{MOST_VIEWS, Source, SourceView};
-use super::{Config, registry, secrets};
+use super::{Config, parse_url, registry, secrets, url_length};
 
 /// Longest `sink_id`, in characters.
 const SINK_ID_LENGTH: usize = 128;
@@ -43,6 +41,7 @@ pub(super) fn check(config: &Config) -> Result<(), Wrong> {
         let message = "conflicts with password_env; keep one of them";
         return wrong("materialize.password_file", message);
     }
+    check_url_lengths(config)?;
     config.source_section.check_query()?;
     check_source(&config.source)?;
     check_amounts(config)?;
@@ -74,6 +73,21 @@ pub(super) fn check(config: &Config) -> Result<(), Wrong> {
         checked.map_err(|(field, message)| (format!("registries.{name}.{field}"), message))?;
     }
     check_secrets(config)
+}
+
+fn check_url_lengths(config: &Config) -> Result<(), Wrong> {
+    let mut urls = vec![("materialize.url".to_owned(), &config.materialize.url)];
+    for (name, connection) in &config.postgres {
+        let field = format!("postgres.{name}.url");
+        urls.extend(connection.url.as_ref().map(|url| (field, url)));
+    }
+    for (index, grant) in config.grants.http.iter().enumerate() {
+        urls.push((format!("grants.http[{index}]"), &grant.url));
+    }
+    for (field, url) in urls {
+        url_length::check(url).map_err(|error| (field, error.to_string()))?;
+    }
+    url_length::check_settings("sink", &config.sink)
 }
 
 /// Checks who uses the secrets, and where they may go.
@@ -125,7 +139,7 @@ fn check_hosts(field: &str, hosts: &[String], config: &Config) -> Result<(), Wro
             .grants
             .http
             .iter()
-            .filter_map(|grant| Url::parse(&grant.url).ok());
+            .filter_map(|grant| parse_url(&grant.url).ok());
         let granted = granted.map(|url| format!("{:?}", url.origin().ascii_serialization()));
         let mut granted = granted.collect::<Vec<_>>().join(", ");
         if granted.is_empty() {
@@ -248,9 +262,9 @@ fn check_digest(config: &Config) -> Result<(), Wrong> {
 /// Whether `grants.http` grants requests to this host. An entry that is not a URL passes here: the
 /// HTTP policy refuses it later and says why.
 fn is_granted(host: &str, config: &Config) -> bool {
-    let Ok(host) = Url::parse(host) else {
+    let Ok(host) = parse_url(host) else {
         return true;
     };
     let mut grants = config.grants.http.iter();
-    grants.any(|grant| Url::parse(&grant.url).map_or(true, |grant| grant.origin() == host.origin()))
+    grants.any(|grant| parse_url(&grant.url).map_or(true, |grant| grant.origin() == host.origin()))
 }

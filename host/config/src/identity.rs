@@ -248,7 +248,7 @@ fn regional_sts(region: &str) -> String {
 
 /// Parses `identity.url`. The error omits it, because it may hold a password.
 fn endpoint(text: &str) -> Result<Url, String> {
-    let url = Url::parse(text).ok().filter(|url| {
+    let url = super::parse_url(text).ok().filter(|url| {
         matches!(url.scheme(), "http" | "https")
             && url.username().is_empty()
             && (url.password(), url.query(), url.fragment()) == (None, None, None)

@@ -42,6 +42,7 @@ pub mod tenants;
 mod test;
 #[cfg(test)]
 mod tests;
+mod url_length;
 mod values;
 mod verify;
 mod violation;
@@ -79,6 +80,7 @@ pub use secrets::{FileVersion, SecretSource, SecretValue};
 pub use signing::{SigningRule, SigningScheme};
 pub use source::{HistoryLoss, KeyViolation, NewColumns, Source, SourceView};
 pub use test::{Emulator, Test};
+pub use url_length::{UrlError, parse_url};
 pub use values::{bytes as deserialize_size, duration as deserialize_duration, parse_duration};
 #[doc(hidden)]
 pub use verify::VerifySettings;

@@ -99,7 +99,7 @@ impl fmt::Display for Image {
 /// Splits `host/name` into the host and the name, which can be empty.
 fn split(place: &str) -> Result<(String, String), String> {
     let (host, name) = place.split_once('/').unwrap_or((place, ""));
-    let url = Url::parse(&format!("https://{host}"));
+    let url = super::parse_url(&format!("https://{host}"));
     let is_host = |url: &Url| {
         let port = url
             .port()

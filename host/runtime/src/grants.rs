@@ -6,13 +6,13 @@
 mod requirements;
 
 use mz_sink_config::Config;
+use mz_sink_config::parse_url;
 use mz_sink_http::{HttpClient, HttpError, Request};
 use mz_sink_postgres::PostgresClient;
 use mz_sink_preflight::{Finding, Level};
 use mz_sink_redis::RedisClient;
 use mz_sink_sandbox::budget::Budget;
 use mz_sink_sandbox::{Capability, SetupError};
-use url::Url;
 
 use crate::Deployment;
 use crate::capabilities::CAPABILITIES;
@@ -94,11 +94,11 @@ fn missing_connection<C: Capability>(config: &Config, name: &str) -> Option<Stri
 }
 
 fn http_denial(config: &Config, client: &HttpClient, access: &HttpAccess) -> Option<String> {
-    let url = Url::parse(&access.url).ok()?;
+    let url = parse_url(&access.url).ok()?;
     let (mut urls, mut headers) = (vec![url.clone()], access.headers.clone());
     if access.is_prefix {
         let grants = config.grants.http.iter();
-        let grants = grants.filter_map(|grant| Url::parse(&grant.url).ok());
+        let grants = grants.filter_map(|grant| parse_url(&grant.url).ok());
         urls.extend(grants.filter(|grant| grant.as_str().starts_with(url.as_str())));
         // Do not check headers that use a defined secret or signing rule. Only a prefix of the URL
         // is known, and such a credential may be restricted to a longer path.

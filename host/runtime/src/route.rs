@@ -1,12 +1,12 @@
 //! Describes what a sink reads and where it writes, using only its configuration. Internal.
 
 use mz_sink_config::Config;
+use mz_sink_config::parse_url;
 use mz_sink_message::{Message, assign};
 use mz_sink_protocol::catalog::split_name;
 use mz_sink_protocol::statements::identifier;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use url::Url;
 
 use crate::state::address;
 
@@ -82,7 +82,7 @@ fn listed(mut items: Vec<String>) -> String {
 
 fn servers(config: &Config) -> Vec<String> {
     let origin = |url: &str| {
-        let url = Url::parse(url)
+        let url = parse_url(url)
             .ok()
             .filter(|url| url.scheme().starts_with("http"))?;
         Some(url.origin().ascii_serialization())

@@ -37,7 +37,7 @@ impl EgressProxy {
             reason: "must have the form \"http://host:port\"; for authentication, set username and password_secret".into(),
         }
         };
-        let mut url = Url::parse(url).map_err(|_| invalid_url())?;
+        let mut url = mz_sink_config::parse_url(url).map_err(|_| invalid_url())?;
         if url.scheme() != "http" || url.as_str() != url.origin().ascii_serialization() + "/" {
             return Err(invalid_url());
         }

@@ -4,6 +4,7 @@
 //! where `..` leads. Such URLs are refused. Any other is normalized once, and that same string is
 //! both checked against the grants and sent.
 
+use mz_sink_config::parse_url;
 use percent_encoding::percent_decode_str;
 use url::{Position, Url};
 
@@ -35,7 +36,7 @@ pub(super) fn read(text: &str) -> Result<Url, String> {
     if rest.contains('#') {
         return wrong("has a fragment, which is never sent to the server; encode # as %23");
     }
-    let url = Url::parse(text).map_err(|error| format!("is not valid: {error}"))?;
+    let url = parse_url(text).map_err(|error| error.to_string())?;
     let read_host = url.host_str().unwrap_or_default();
     let port = url.port_or_known_default().unwrap_or_default();
     let is_same = |other: &str| host.eq_ignore_ascii_case(other);

@@ -15,7 +15,6 @@ use redis::RedisConnectionInfo;
 use rustls::{ClientConfig, DEFAULT_VERSIONS};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
-use url::Url;
 
 const SECTION: &str = "redis";
 const REDIS_PORT: u16 = 6379;
@@ -300,7 +299,7 @@ fn parse_url(
             "has an unencoded /, ? or # in its password; write them as %2F, %3F and %23, or use password_secret",
         );
     }
-    let url = Url::parse(url).map_err(|_| FORM)?;
+    let url = mz_sink_config::parse_url(url).map_err(|_| FORM)?;
     let is_tls = match url.scheme() {
         "redis" | "valkey" => false,
         "rediss" | "valkeys" => true,

@@ -1,6 +1,7 @@
 //! Checks that a sink's HTTP servers are reachable. Opening the sink does not prove that, because
 //! `open` may send no request.
 
+use mz_sink_config::parse_url;
 use mz_sink_http::{Handshake, HttpClient};
 use mz_sink_preflight::{Finding, Level};
 use mz_sink_sandbox::Capability as _;
@@ -94,8 +95,8 @@ fn servers_in(setting: &Value) -> Vec<Url> {
 
 /// Returns the origin of `url`, or `None` if the URL is invalid or its host is a template.
 pub(crate) fn server(url: &str) -> Option<Url> {
-    let origin = Url::parse(url).ok()?.origin().ascii_serialization();
-    Url::parse(&origin).ok().filter(|_| !origin.contains('{'))
+    let origin = parse_url(url).ok()?.origin().ascii_serialization();
+    parse_url(&origin).ok().filter(|_| !origin.contains('{'))
 }
 
 #[cfg(test)]

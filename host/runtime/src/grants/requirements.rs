@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 
 use mz_sink_builtins::Builtin;
+use mz_sink_config::parse_url;
 use mz_sink_preflight::Level;
 use mz_sink_sandbox::Inspection;
 use serde_json::Value;
 use sha2::{Digest, Sha256};
-use url::Url;
 
 use crate::Deployment;
 use crate::check::http::server;
@@ -114,7 +114,7 @@ fn exact_request<'a>(
         }
         Some(text)
     };
-    let mut url = Url::parse(url).ok()?;
+    let mut url = parse_url(url).ok()?;
     url.set_path(&expand(grant["path"].as_str()?)?.replace('%', "%25"));
     let headers = headers(grant).into_iter();
     let headers = headers.filter_map(|(name, value)| Some((name, expand(&value)?)));

@@ -16,6 +16,7 @@ mod events;
 mod faults;
 mod first_run;
 mod gateways;
+mod input_limits;
 mod interface;
 mod kit;
 mod known_faults;

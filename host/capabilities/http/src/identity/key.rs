@@ -24,7 +24,7 @@ pub(super) fn parse(json: &str, pinned: Option<&Url>) -> Result<(ServiceAccount,
         let value = file[name].as_str().filter(|value| !value.is_empty());
         value.ok_or_else(|| invalid(&format!("has no {name}")))
     };
-    let url = Url::parse(field("token_uri")?).ok();
+    let url = mz_sink_config::parse_url(field("token_uri")?).ok();
     let url = url.filter(|url| matches!(url.scheme(), "http" | "https"));
     let url = url.ok_or_else(|| invalid("has an invalid token_uri"))?;
     if let Some(pinned) = pinned.filter(|pinned| **pinned != url) {

@@ -92,7 +92,7 @@ fn is_granted(config: &Config, cloud: &Cloud) -> bool {
     provider::local_endpoint(cloud).is_some_and(|endpoint| {
         let mut grants = config.grants.http.iter();
         grants.any(|grant| {
-            url::Url::parse(&grant.url).is_ok_and(|it| it.origin() == endpoint.origin())
+            mz_sink_config::parse_url(&grant.url).is_ok_and(|url| url.origin() == endpoint.origin())
         })
     })
 }
