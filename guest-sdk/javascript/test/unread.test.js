@@ -48,7 +48,7 @@ test('a response is unread unless the sink has looked at its status', async () =
     () => Promise.allSettled([post()]),
     () => void http.send({ method: 'POST', url }).json(),
     // The first request is never awaited, and ends before the second.
-    () => void post() || post('b'),
+    () => [post(), post('b')][1],
     () => post().then(() => post('b')),
   ]) {
     respond(422);
