@@ -87,7 +87,7 @@ fn check_url_lengths(config: &Config) -> Result<(), Wrong> {
     for (field, url) in urls {
         url_length::check(url).map_err(|error| (field, error.to_string()))?;
     }
-    url_length::check_settings("sink", &config.sink)
+    Ok(())
 }
 
 /// Checks who uses the secrets, and where they may go.

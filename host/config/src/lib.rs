@@ -336,6 +336,8 @@ impl Config {
         };
         check::check(&config).map_err(|(field, message)| config.wrong(&field, message))?;
         config.sink = config.json("sink", &file.sink)?.into();
+        url_length::check_settings("sink", &config.sink)
+            .map_err(|(field, message)| config.wrong(&field, message))?;
         config.named_component = component.map_err(|why| config.wrong("component.image", why))?;
         Ok(config)
     }

@@ -15,7 +15,8 @@ struct Hook {}
 impl EventTarget for Hook {
     const NAME: &str = "hook";
     fn send(&self, host: &impl Host, events: &[Event]) -> Result {
-        host.send(Request::new("POST", "u").json(&events)?)?;
+        host.send(Request::new("POST", "u").json(&events)?)?
+            .success()?;
         Ok(())
     }
 }

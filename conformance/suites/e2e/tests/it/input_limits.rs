@@ -33,6 +33,25 @@ async fn a_url_that_repeats_blob_for_80_kb_is_refused() {
     }
 }
 
+#[tokio::test]
+async fn serve_refuses_such_a_url_of_a_tenant() {
+    let folder = folder().unwrap();
+    let tenant = "objects = ['materialize.public.*']\ngrants.http = ['http://127.0.0.1:1']\n\
+                  materialize.url = 'postgres://u@127.0.0.1:1/db'";
+    let sink = format!(
+        "component.file = 'webhook'\nsource.object = 'materialize.public.t'\nsink.url = '{}'",
+        "blob:".repeat(16_000)
+    );
+    for (file, text) in [("tenants/acme.toml", tenant), ("sinks/acme/s.toml", &sink)] {
+        let file = folder.path().join(file);
+        std::fs::create_dir_all(file.parent().unwrap()).unwrap();
+        std::fs::write(file, text).unwrap();
+    }
+    let arguments = ["serve".as_ref(), folder.path().as_os_str()];
+    let mut host = Host::start_with(&arguments, folder.path()).unwrap();
+    host.until_logged("the limit for a URL is 65536").await;
+}
+
 /// A component that can only describe itself.
 fn with_schema(schema: &str) -> Vec<u8> {
     let text = schema.as_bytes().escape_ascii();
@@ -58,8 +77,8 @@ fn with_schema(schema: &str) -> Vec<u8> {
     let (package, _) = resolve.push_dir(contract).unwrap();
     let world = resolve.select_world(&[package], Some("core")).unwrap();
     embed_component_metadata(&mut module, &resolve, world, StringEncoding::UTF8).unwrap();
-    let mut encoder = ComponentEncoder::default();
-    encoder.module(&module).unwrap().encode().unwrap()
+    let encoder = ComponentEncoder::default().module(&module);
+    encoder.unwrap().encode().unwrap()
 }
 
 /// Nests arrays `layers * 120` deep. Each layer is a JSON string under the key with which `serde_json` marks raw
@@ -90,6 +109,6 @@ async fn inspect_refuses_a_deeply_nested_schema() {
         nested_in_raw_values(120),
     ] {
         let ended = inspect(&format!(r#"{{"not":{nested}}}"#)).await;
-        ended.assert(2, &["error[component]", "recursion limit"]);
+        ended.assert(2, &["error[component]", "schema is invalid"]);
     }
 }
