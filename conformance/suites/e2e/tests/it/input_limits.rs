@@ -47,7 +47,11 @@ async fn serve_refuses_such_a_url_of_a_tenant() {
         std::fs::create_dir_all(file.parent().unwrap()).unwrap();
         std::fs::write(file, text).unwrap();
     }
-    let arguments = ["serve".as_ref(), folder.path().as_os_str()];
+    let arguments = [
+        "serve".as_ref(),
+        "--config-dir".as_ref(),
+        folder.path().as_os_str(),
+    ];
     let mut host = Host::start_with(&arguments, folder.path()).unwrap();
     host.until_logged("the limit for a URL is 65536").await;
 }
