@@ -106,6 +106,7 @@ async fn the_rows_of_a_former_format_are_deleted_and_that_format_is_then_forgott
         let mut foreign = add(&redis, &OTHER_TYPES).await;
         let mut sink = sink(&redis, &table, current);
         if current == JSON {
+            sink.succeeds("resnapshot --yes").await;
             sink = sink.with_printed_acl().await;
         }
         shrink(&redis, &table, &sink).await;
@@ -122,9 +123,10 @@ async fn a_sink_that_may_not_read_its_former_strings_names_the_rule() {
     let redis = Redis::start().await.unwrap();
     let table = users(&redis).await;
     drop(sink(&redis, &table, JSON).start().await);
-    let sink = sink(&redis, &table, HASH).with_printed_acl().await;
+    let sink = sink(&redis, &table, HASH);
     sql(&redis, &table, "DELETE FROM $t WHERE age > 1").await;
     sink.succeeds("resnapshot --yes").await;
+    let sink = sink.with_printed_acl().await;
     sink.fails("run", "it also needs `+get`").await;
     cli(&redis, &["ACL", "SETUSER", "mz-wasm-sink-e2e", "+get"]).await;
     drop(sink.start().await);
