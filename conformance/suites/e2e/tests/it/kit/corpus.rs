@@ -28,7 +28,8 @@ batch
 
 /// Each mistake, a test that catches it, the rule, and a part of the explanation.
 #[rustfmt::skip]
-const CORPUS: [(&str, &str, &str, &str); 17] = [
+const CORPUS: [(&str, &str, &str, &str); 18] = [
+    ("returns-the-body", "snapshot/unauthorized", "check-answers", "`response.ok`"),
     ("logs-the-status", "snapshot/unauthorized", "check-answers", "clients do not throw"),
     ("empty-catch", "snapshot/unauthorized", "check-answers", "a `catch` must rethrow"),
     ("missing-await", "snapshot", "await", "missing `await`"),
@@ -88,7 +89,7 @@ async fn an_ignored_503_loses_no_row_in_the_short_form_and_gets_a_note() {
 #[ignore = "needs the test components"]
 async fn an_ignored_401_stops_the_short_form_and_loses_no_row() {
     let arguments = ["--only", "snapshot/unauthorized"];
-    let ended = kit("returns-the-body").run(&arguments).await;
+    let ended = kit("ignores-the-response").run(&arguments).await;
     says(&ended, 0, &["passed"]);
 }
 
