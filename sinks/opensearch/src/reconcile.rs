@@ -175,7 +175,7 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
             self.log(Level::Warn, &message, &[]);
             return Ok(false);
         }
-        changed.map_err(Trouble::of_idempotent)?;
+        let _ = changed.map_err(Trouble::of_idempotent)?;
         let fields = [("index", index), ("setting", name)];
         self.log(Level::Info, "changed a setting", &fields);
         Ok(true)

@@ -147,7 +147,7 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
         }
         let path = format!("/{}/_bulk", segment(index));
         let deleted = self.client.send("POST", &path, lines.concat().into_bytes());
-        deleted.map_err(Trouble::of_idempotent)?;
+        let _ = deleted.map_err(Trouble::of_idempotent)?;
         let count = lines.len().to_string();
         let fields = [("view", table.view.as_str()), ("documents", &count)];
         let what = "deleted documents that this sink did not write";
