@@ -130,7 +130,7 @@ fn a_timed_out_request_that_arrives_after_the_switch_changes_nothing() {
         &format!("/v2/namespaces/{}", world.namespaces()[0]),
         &newer,
     );
-    world.deliver(&delayed.try_recv().unwrap()).unwrap();
+    let _ = world.deliver(&delayed.try_recv().unwrap()).unwrap();
     assert_eq!(world.active()[0]["deleted"], true);
 }
 
