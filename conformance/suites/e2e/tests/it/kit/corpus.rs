@@ -87,6 +87,14 @@ async fn an_ignored_503_loses_no_row_in_the_short_form_and_gets_a_note() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the test components"]
+async fn an_ignored_401_stops_the_short_form_and_loses_no_row() {
+    let arguments = ["--only", "snapshot/unauthorized"];
+    let ended = kit("ignores-the-response").run(&arguments).await;
+    says(&ended, 0, &["passed"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
 async fn an_exception_after_a_400_is_permanent() {
     let findings = kit("invalid-request")
         .findings(&["--only", "snapshot"])
