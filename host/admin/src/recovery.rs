@@ -205,6 +205,7 @@ impl DeadLetterSummary {
                 row: serde_json::Map::new(),
             },
             snapshot: self.snapshot,
+            event: false,
             text: None,
             line: String::new(),
         }

@@ -11,10 +11,12 @@ use std::time::{Duration, Instant};
 use mz_sink_connect::{ConnectSource, Connected, READ_ONLY, SessionInfo, connect};
 use mz_sink_driver::{DeadLetters, LogDeadLetters, RejectionLog};
 use mz_sink_message::{Message, quoted_setting, text};
+use mz_sink_protocol::chunk::Chunk;
 use mz_sink_protocol::dead_letter::index::{self, Index};
-use mz_sink_protocol::dead_letter::{Entry, KEY_VIOLATION, Letters, ReadError, Refused};
+use mz_sink_protocol::dead_letter::{Entry, KEY_VIOLATION, Letters, ReadError, Refused, WITHHELD};
 use mz_sink_protocol::duplicates::ResolvedViolations;
 use mz_sink_protocol::server_error::ServerError;
+use mz_sink_protocol::types::View;
 use tokio::runtime::{Builder, Runtime};
 use tokio_postgres::Row;
 use tokio_postgres::types::Type;
@@ -34,8 +36,8 @@ const INSERT: &str = "INSERT INTO mz_wasm_sink_dead_letters (sink_id, id, letter
 const READ: &str =
     "SELECT id, letter FROM mz_wasm_sink_dead_letters WHERE sink_id = $1 ORDER BY position";
 
-const SEARCH: &str =
-    "SELECT letter FROM mz_wasm_sink_dead_letters WHERE sink_id = $1 AND strpos(letter, $2) > 0";
+const SEARCH: &str = "SELECT letter FROM mz_wasm_sink_dead_letters \
+    WHERE sink_id = $1 AND strpos(letter, $2) > 0 AND strpos(letter, $3) = 0";
 
 const DELETE: &str = "DELETE FROM mz_wasm_sink_dead_letters \
     WHERE sink_id = $1 AND id = ANY (string_to_array($2, ' '))";
@@ -67,6 +69,11 @@ const SET_ASIDE: &str = "WITH replaced AS (DELETE FROM mz_wasm_sink_dead_letters
         WHERE sink_id = $1 AND id = ANY (string_to_array($2, ' ')) RETURNING *) \
     INSERT INTO mz_wasm_sink_dead_letters (sink_id, id, letter) \
     SELECT $1 || '@replaced', id, letter FROM replaced ORDER BY position ON CONFLICT DO NOTHING";
+
+const MOVE: &str = "WITH moved AS (DELETE FROM mz_wasm_sink_dead_letters \
+        WHERE sink_id = $1 RETURNING *) \
+    INSERT INTO mz_wasm_sink_dead_letters (sink_id, id, letter) \
+    SELECT $2, id, letter FROM moved ORDER BY position ON CONFLICT DO NOTHING";
 
 const OTHER_KEYS: &str = "SELECT sink_id, count(*) FROM mz_wasm_sink_dead_letters other \
     WHERE split_part(sink_id, '@', 1) = split_part($1, '@', 1) AND NOT EXISTS \
@@ -232,6 +239,14 @@ impl DeadLetterTable {
         self.query_if_exists(SET_ASIDE, &[&ids.join(" ")]).map(drop)
     }
 
+    /// Atomically moves all dead letters to `key`, which must have none.
+    ///
+    /// # Errors
+    /// Returns an error if the table cannot be written.
+    pub fn move_to(&mut self, key: &str) -> Result<(), Error> {
+        self.query_if_exists(MOVE, &[key]).map(drop)
+    }
+
     /// The other keys of the same sink id, each with its number of rows that this key lacks. Internal.
     #[doc(hidden)]
     pub fn other_keys(&mut self) -> Result<Vec<(String, i64)>, Error> {
@@ -280,6 +295,20 @@ impl DeadLetterTable {
         Ok(rows.iter().filter_map(|row| row.try_get(0).ok()).collect())
     }
 
+    /// Inserts `entries`, adds them to `index`, and deletes the superseded rows if that is due.
+    fn append(&mut self, entries: &[Entry], index: &mut Index) -> Result<(), Error> {
+        for some in entries.chunks(LETTERS_PER_INSERT) {
+            let new = self.insert(some)?;
+            for entry in some.iter().filter(|entry| new.contains(&entry.id)) {
+                index.add(entry);
+            }
+        }
+        if index.needs_compaction() {
+            *index = self.compact()?;
+        }
+        Ok(())
+    }
+
     /// Deletes superseded rows, and returns the index of the others.
     fn compact(&mut self) -> Result<Index, Error> {
         let rows = self.query_if_exists(READ, &[])?;
@@ -302,7 +331,7 @@ impl DeadLetterTable {
     }
 
     fn clear_violations(&mut self, resolved: &ResolvedViolations) -> Result<(), Error> {
-        let rows = self.query_if_exists(SEARCH, &[KEY_VIOLATION])?;
+        let rows = self.query_if_exists(SEARCH, &[KEY_VIOLATION, WITHHELD])?;
         let select = |row: &Row| resolved.select(row.try_get::<_, &str>(0).ok()?.as_bytes());
         let ids: Vec<_> = rows.iter().filter_map(select).map(|it| it.id).collect();
         if !ids.is_empty() {
@@ -414,6 +443,19 @@ impl TableDeadLetters {
         }
     }
 
+    /// Calls `action` with the table and its index.
+    fn with_index<T>(
+        &self,
+        action: impl FnOnce(&mut DeadLetterTable, &mut Index) -> Result<T, Error>,
+    ) -> io::Result<T> {
+        let (table, known) = &mut *self.table.lock().unwrap_or_else(PoisonError::into_inner);
+        let index = match known {
+            Some(index) => index,
+            None => known.insert(table.compact().map_err(io::Error::other)?),
+        };
+        action(table, index).map_err(io::Error::other)
+    }
+
     fn insert(&self, entries: &[Entry]) -> Result<(), Error> {
         let (table, known) = &mut *self.table.lock().unwrap_or_else(PoisonError::into_inner);
         let max = self.max_bytes;
@@ -429,14 +471,7 @@ impl TableDeadLetters {
         if size > max {
             return Err(Error::Full { size, max });
         }
-        let new = table.insert(entries)?;
-        for entry in entries.iter().filter(|entry| new.contains(&entry.id)) {
-            index.add(entry);
-        }
-        if index.needs_compaction() {
-            *index = table.compact()?;
-        }
-        Ok(())
+        table.append(entries, index)
     }
 }
 
@@ -472,7 +507,26 @@ impl DeadLetters for TableDeadLetters {
     }
 
     fn clear_violations(&self, resolved: &ResolvedViolations) -> io::Result<()> {
-        let (table, _) = &mut *self.table.lock().unwrap_or_else(PoisonError::into_inner);
+        let (table, known) = &mut *self.table.lock().unwrap_or_else(PoisonError::into_inner);
+        // A search would read every withheld row.
+        if let Some(index) = known
+            && index.has_withheld_rows()
+            && !index.has_duplicated_keys()
+        {
+            return Ok(());
+        }
         table.clear_violations(resolved).map_err(io::Error::other)
+    }
+
+    fn has_withheld_rows(&self) -> io::Result<bool> {
+        self.with_index(|_, index| Ok(index.has_withheld_rows()))
+    }
+
+    fn clear_withheld_rows(&self, view: &View, delivered: &Chunk) -> io::Result<()> {
+        self.with_index(|table, index| {
+            let lines = index.tombstones(&self.rejections.log.sink_id, view, delivered);
+            let tombstones = Vec::from_iter(lines.iter().filter_map(|line| index::parse(line)));
+            table.append(&tombstones, index)
+        })
     }
 }

@@ -102,8 +102,8 @@ enum Command {
     Resnapshot(commands::operate::resnapshot::Arguments),
     /// Show, export, import or reset the checkpoint.
     Checkpoint(commands::operate::checkpoint::Arguments),
-    /// Decommission a sink. Removes its data from the target, its checkpoint and its dead letters.
-    /// A running worker stops.
+    /// Decommission a sink. Removes its data from the target and its checkpoint, and keeps its dead
+    /// letters elsewhere. A running worker stops.
     Retire(commands::operate::retire::Arguments),
     /// List, show, replay or discard dead letters: rows that could not be written to the target.
     Dlq(commands::dlq::Arguments),

@@ -9,7 +9,7 @@ use serde::Deserialize;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields, expecting = "a table")]
 pub struct DeadLetter {
-    /// A file of JSON lines. Without it, each row only gets a log line, without its values.
+    /// A file of JSON lines. The default is beside the checkpoint file, or in the state directory.
     pub path: Option<PathBuf>,
     /// Whether the log line names the key.
     pub log_key: bool,

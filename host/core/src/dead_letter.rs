@@ -30,6 +30,10 @@ pub const IN_RESYNC: &str = " (in a resync)";
 #[doc(hidden)]
 pub const KEY_VIOLATION: &str = "key-violation";
 
+/// The message of a key violation that holds a row which was withheld from an event sink.
+pub const WITHHELD: &str =
+    "another row has this key, so this row was not sent: source.key must be unique";
+
 /// A rejected row that is about to be stored as a dead letter.
 #[derive(Clone, Copy, Debug)]
 pub struct Refused<'a> {
@@ -41,6 +45,8 @@ pub struct Refused<'a> {
     pub row: usize,
     /// Whether the row is part of a snapshot.
     pub is_snapshot: bool,
+    /// Whether the row is an event, which no other row of its key can replace.
+    pub is_event: bool,
     /// A short, machine-readable reason for the rejection, such as `too-long`.
     pub category: &'a str,
     /// A human-readable reason for the rejection. It must not contain row values.
@@ -48,6 +54,11 @@ pub struct Refused<'a> {
 }
 
 impl Refused<'_> {
+    /// Returns whether the row was withheld from an event sink, because its key is duplicated.
+    pub fn is_withheld(&self) -> bool {
+        self.category == KEY_VIOLATION && self.chunk.op(self.row) == Op::Put
+    }
+
     /// Encodes the dead letter as one JSON line, including the newline.
     pub fn line(&self, sink_id: &str) -> Vec<u8> {
         self.line_with_server_message(sink_id, None)
@@ -63,10 +74,12 @@ impl Refused<'_> {
         let mut form = Vec::new();
         json::write_rows(chunk, view, 0, row..row + 1, &mut form);
         let form = serde_json::from_slice(&form).unwrap_or(serde_json::Value::Null);
-        let id = if self.category == KEY_VIOLATION {
-            keys::violation_key(sink_id, view, chunk, row)
-        } else {
-            keys::idempotency_key(sink_id, view, chunk, row, self.is_snapshot)
+        let id = match (self.category, chunk.op(row)) {
+            (KEY_VIOLATION, Op::Delete) => keys::violation_key(sink_id, view, chunk, row),
+            (KEY_VIOLATION, Op::Put) if self.message == index::RESOLVED => {
+                keys::tombstone_key(sink_id, view, chunk, row)
+            }
+            _ => keys::idempotency_key(sink_id, view, chunk, row, self.is_snapshot),
         };
         let mut line = serde_json::json!({
             "format": FORMAT,
@@ -82,6 +95,9 @@ impl Refused<'_> {
             "change": form[0],
             "text": texts(view, chunk, row),
         });
+        if self.is_event && self.is_snapshot {
+            line["event"] = true.into();
+        }
         if let Some(server_message) = server_message {
             line["server_message"] = server_message.into();
         }
@@ -124,6 +140,10 @@ pub struct Entry {
     /// Whether the row is part of a snapshot. Added in format 2.
     #[serde(default)]
     pub snapshot: bool,
+    /// Whether the row is part of an event sink's snapshot or resync. Only a later dead letter with
+    /// the same values supersedes such a row.
+    #[serde(default)]
+    pub event: bool,
     /// The row's values in Materialize's text format, by column name. Added in format 2.
     #[serde(default)]
     pub text: Option<BTreeMap<String, Option<String>>>,
@@ -142,6 +162,17 @@ pub struct Shape {
 }
 
 impl Entry {
+    /// Returns whether this dead letter holds a row that was withheld from an event sink, because
+    /// its key was duplicated. It stays until that row is delivered or discarded.
+    pub fn is_withheld(&self) -> bool {
+        self.category == KEY_VIOLATION && self.change.op == "put"
+    }
+
+    /// Returns whether this dead letter holds only a duplicated key, without the values of a row.
+    pub fn is_duplicated_key(&self) -> bool {
+        self.category == KEY_VIOLATION && !self.is_withheld()
+    }
+
     #[doc(hidden)]
     pub fn shape(&self) -> Shape {
         serde_json::from_str(&self.line).unwrap_or_default()

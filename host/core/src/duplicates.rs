@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::chunk::ColumnData;
-use crate::dead_letter::{Entry, KEY_VIOLATION, index};
+use crate::dead_letter::{Entry, KEY_VIOLATION, WITHHELD, index};
 use crate::types::{ColumnType, Timestamp, View};
 use crate::{keys, text};
 
@@ -67,6 +67,7 @@ impl std::fmt::Debug for DuplicateKeys {
 }
 
 /// Selects the resolved key violations among a view's dead letters, so that they can be removed.
+/// It never selects a withheld row, which only its own delivery resolves.
 #[derive(Debug)]
 pub struct ResolvedViolations {
     sink_id: String,
@@ -102,12 +103,13 @@ impl ResolvedViolations {
     pub fn select(&self, line: &[u8]) -> Option<Entry> {
         // Filter by substring first, which is much cheaper than parsing every line of a large
         // store.
-        if !str::from_utf8(line).ok()?.contains(KEY_VIOLATION) {
+        let text = str::from_utf8(line).ok()?;
+        if !text.contains(KEY_VIOLATION) || text.contains(WITHHELD) {
             return None;
         }
         index::parse(line).filter(|entry| {
             let end = self.unique_since.get(&entry.key);
-            entry.category == KEY_VIOLATION
+            entry.is_duplicated_key()
                 && entry.sink_id == self.sink_id
                 && entry.view == self.view
                 && entry.change.time < *end.unwrap_or(&self.all_before)

@@ -37,6 +37,11 @@ pub(crate) fn violation_key(sink_id: &str, view: &View, chunk: &Chunk, row: usiz
     positional_key("violation", sink_id, view, chunk, row)
 }
 
+/// Returns the id of the line that records the delivery of a withheld row.
+pub(crate) fn tombstone_key(sink_id: &str, view: &View, chunk: &Chunk, row: usize) -> String {
+    positional_key("tombstone", sink_id, view, chunk, row)
+}
+
 fn positional_key(kind: &str, sink_id: &str, view: &View, chunk: &Chunk, row: usize) -> String {
     hash(&(
         kind,

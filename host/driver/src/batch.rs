@@ -253,6 +253,7 @@ impl BatchReader {
             chunk,
             row,
             is_snapshot: self.snapshot_of.contains(&chunk.view),
+            is_event: self.prepare.mode.sends_events(),
             category: &rejection.category,
             message: &rejection.message,
         };

@@ -4,11 +4,13 @@
 mod appender;
 mod file;
 mod summary;
+mod withheld;
 
 use std::collections::HashSet;
 use std::hash::BuildHasher as _;
 use std::io::{self};
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
 
 use futures::future::BoxFuture;
@@ -25,7 +27,9 @@ use appender::Appender;
 pub use file::{LetterFile, LetterFileError};
 #[doc(hidden)]
 pub use summary::RejectionLog;
+pub(crate) use withheld::WithheldRows;
 
+use crate::disk::blocking;
 use crate::mutex::lock;
 use crate::progress::Progress;
 
@@ -51,8 +55,8 @@ pub trait DeadLetters: Send + Sync {
         self.keep(refused)
     }
 
-    /// Like [`Self::keep`] for a list of key violations, which are duplicated keys in one view.
-    /// Internal.
+    /// Like [`Self::keep`] for a list of key violations, which are the duplicated keys or the
+    /// withheld rows of one view. Internal.
     #[doc(hidden)]
     fn keep_violations(&self, violations: &[Refused<'_>]) -> io::Result<()> {
         violations
@@ -64,6 +68,24 @@ pub trait DeadLetters: Send + Sync {
     #[doc(hidden)]
     fn clear_violations(&self, resolved: &ResolvedViolations) -> io::Result<()> {
         let _ = resolved;
+        Ok(())
+    }
+
+    /// Returns whether any dead letter [holds a withheld row](Entry::is_withheld).
+    ///
+    /// # Errors
+    /// Returns an error if the store cannot be read.
+    fn has_withheld_rows(&self) -> io::Result<bool> {
+        Ok(false)
+    }
+
+    /// Durably removes the dead letters of the withheld rows that `delivered` puts. The time that
+    /// this takes must not depend on the number of dead letters.
+    ///
+    /// # Errors
+    /// Returns an error if the store cannot be written.
+    fn clear_withheld_rows(&self, view: &View, delivered: &Chunk) -> io::Result<()> {
+        let _ = (view, delivered);
         Ok(())
     }
 
@@ -135,13 +157,18 @@ impl DeadLetters for LogDeadLetters {
                 .try_for_each(|refused| self.keep(refused).map(drop));
         }
         let first = &violations[0];
+        let problem = if first.is_withheld() {
+            "rows were not sent, because other rows have their keys"
+        } else {
+            "keys have several rows"
+        };
         tracing::warn!(
             sink_id = %self.sink_id,
             view = %first.view.name,
             mz_timestamp = first.chunk.timestamps[first.row],
             category = %first.category,
             first_key = self.log_key.then(|| keys::key_text(first.view, first.chunk, first.row)),
-            "{} keys have several rows: source.key must be unique",
+            "{} {problem}: source.key must be unique",
             violations.len()
         );
         Ok(())
@@ -207,6 +234,17 @@ impl DeadLetters for FileDeadLetters {
         let mut file = lock(&self.file);
         file.clear_violations(resolved)
     }
+
+    fn has_withheld_rows(&self) -> io::Result<bool> {
+        Ok(lock(&self.file).index()?.has_withheld_rows())
+    }
+
+    fn clear_withheld_rows(&self, view: &View, delivered: &Chunk) -> io::Result<()> {
+        let sink_id = &self.rejections.log.sink_id;
+        let mut file = lock(&self.file);
+        let tombstones = file.index()?.tombstones(sink_id, view, delivered);
+        file.write(&tombstones.concat())
+    }
 }
 
 /// Wraps a dead-letter store, and counts each stored row in the sink's [`Progress`].
@@ -216,6 +254,9 @@ pub(crate) struct Counted {
     /// The hashes of the keys that have waited for a record, if the sink is leased. The dead letter
     /// of such a key replaces its earlier one, and takes no further space.
     pub(crate) waiting: Option<Mutex<HashSet<u64>>>,
+    /// False once the store has no withheld row or has failed to tell, so that the writes of a sink
+    /// without duplicated keys do not depend on the store.
+    pub(crate) may_have_withheld_rows: AtomicBool,
 }
 
 impl DeadLetters for Counted {
@@ -251,6 +292,8 @@ impl DeadLetters for Counted {
 
     fn keep_violations(&self, violations: &[Refused<'_>]) -> io::Result<()> {
         self.kept_by.keep_violations(violations)?;
+        let has_withheld_rows = violations.iter().any(Refused::is_withheld);
+        (self.may_have_withheld_rows).fetch_or(has_withheld_rows, SeqCst);
         for refused in violations {
             self.progress.dead_lettered(refused.category);
         }
@@ -259,5 +302,17 @@ impl DeadLetters for Counted {
 
     fn clear_violations(&self, resolved: &ResolvedViolations) -> io::Result<()> {
         self.kept_by.clear_violations(resolved)
+    }
+
+    fn has_withheld_rows(&self) -> io::Result<bool> {
+        // The flag is reset before the store is read, because rows can be withheld meanwhile.
+        let may_have_rows = self.may_have_withheld_rows.swap(false, SeqCst);
+        let has_rows = may_have_rows && blocking(|| self.kept_by.has_withheld_rows())?;
+        self.may_have_withheld_rows.fetch_or(has_rows, SeqCst);
+        Ok(has_rows)
+    }
+
+    fn clear_withheld_rows(&self, view: &View, delivered: &Chunk) -> io::Result<()> {
+        blocking(|| self.kept_by.clear_withheld_rows(view, delivered))
     }
 }

@@ -160,6 +160,7 @@ impl<B: RowBlock> Run<B> {
                 progress: progress.clone(),
                 waiting: (mode.is_leased() && config.envelope == Envelope::Upsert)
                     .then(Mutex::default),
+                may_have_withheld_rows: mode.sends_events().into(),
             }),
         };
         let sources = sources

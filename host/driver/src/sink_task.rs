@@ -16,6 +16,7 @@ use tracing::Instrument as _;
 
 use crate::batch::Prepare;
 use crate::claim::asks_to_wait;
+use crate::dead_letter::WithheldRows;
 use crate::delivery::RowOrigin;
 use crate::ledger::Ledger;
 use crate::other_rows::check_snapshot;
@@ -200,6 +201,7 @@ pub(crate) fn spawn<S: Sink>(
         let mut has_instance = false;
         // The checkpoint whose claim is renewed while the session waits out a `Retry-After`.
         let mut held: Option<String> = None;
+        let mut withheld = WithheldRows::default();
         // Ignore a send error here. If the run loop has ended, sending a call's result fails too.
         let report = |event| drop(outbox.send(event));
         loop {
@@ -253,7 +255,12 @@ pub(crate) fn spawn<S: Sink>(
                         {
                             check_snapshot(&writer.policy, &last, &batch, plan.as_ref())?;
                         }
-                        writer.write(origin, &batch, &prepare).await
+                        let ledger = writer.ledger.as_mut();
+                        withheld.before_write(ledger, &batch, &prepare).await;
+                        writer.write(origin, &batch, &prepare).await?;
+                        let ledger = writer.ledger.as_mut();
+                        withheld.after_commit(ledger, &batch, &prepare).await;
+                        Ok(())
                     });
                     let written = written.instrument(commit_span(&sink_id, &batch)).await;
                     if end_attempt(&prepare, &written) {

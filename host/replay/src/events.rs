@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 pub use super::event_form::{EventForm, EventKind};
 use mz_sink_protocol::chunk::Chunk;
-use mz_sink_protocol::dead_letter::{Entry, KEY_VIOLATION};
+use mz_sink_protocol::dead_letter::Entry;
 use mz_sink_protocol::pairing;
 use mz_sink_protocol::types::{Envelope, View};
 
@@ -38,6 +38,12 @@ fn event(
     Ok((form, row))
 }
 
+/// Appends the change of a dead letter to `rows`, in the current columns of `view`. Returns false if
+/// the dead letter lacks one of those columns, or has a value of another type.
+pub fn push_change(rows: &mut Chunk, view: &View, envelope: Envelope, entry: &Entry) -> bool {
+    kept::push_change(rows, view, envelope, entry).is_ok()
+}
+
 /// Removes the dead letters that are events from `entries`, and returns them in their original
 /// order, grouped into runs with the same [`EventForm`]. A dead letter whose event cannot be
 /// rebuilt is kept, because it is the only copy of that event.
@@ -48,8 +54,7 @@ pub fn take(
     pairs_rows: bool,
 ) -> Vec<Replayed> {
     entries.sort_by_key(|entry| (entry.change.time, entry.change.ordinal));
-    let is_event =
-        |entry: &mut Entry| !matches!(entry.category.as_str(), KEY_VIOLATION | kept::WRONG);
+    let is_event = |entry: &mut Entry| !entry.is_duplicated_key() && entry.category != kept::WRONG;
     let mut runs: Vec<(EventForm, Chunk, Vec<Entry>)> = Vec::new();
     let (mut left, mut stays) = (Vec::new(), BTreeMap::new());
     for entry in entries.extract_if(.., is_event) {

@@ -40,6 +40,7 @@ pub fn wrong_row(
             row: serde_json::Map::new(),
         },
         snapshot: false,
+        event: false,
         text: Some(key),
         line: String::new(),
     })

@@ -2,7 +2,7 @@
 //! that are written as their view has them now.
 
 use mz_sink_protocol::catalog::{CatalogError, Object};
-use mz_sink_protocol::dead_letter::{Entry, KEY_VIOLATION};
+use mz_sink_protocol::dead_letter::Entry;
 use mz_sink_protocol::session::{SessionConfig, SessionError};
 use mz_sink_protocol::types::{Envelope, View};
 
@@ -71,7 +71,7 @@ fn backdate_replaced(entries: &mut [Entry], object: &Object) {
 }
 
 /// Returns the configuration for reading the current rows of `entries`. If the sink gets previous
-/// rows and an entry is a key violation, the result uses the upsert envelope, because only that
+/// rows and an entry holds only a duplicated key, the result uses the upsert envelope, because only that
 /// envelope yields a key's current row.
 pub fn for_current_rows<'a>(
     config: &SessionConfig,
@@ -79,11 +79,7 @@ pub fn for_current_rows<'a>(
     entries: impl IntoIterator<Item = &'a Entry>,
 ) -> SessionConfig {
     let mut config = config.clone();
-    if options.pairs_rows
-        && entries
-            .into_iter()
-            .any(|entry| entry.category == KEY_VIOLATION)
-    {
+    if options.pairs_rows && entries.into_iter().any(Entry::is_duplicated_key) {
         config.envelope = Envelope::Upsert;
     }
     config

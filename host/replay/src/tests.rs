@@ -31,6 +31,7 @@ fn dead_letters(envelope: Envelope, rows: &[rows::Row]) -> Vec<Entry> {
                 chunk: &chunk,
                 row,
                 is_snapshot: false,
+                is_event: false,
                 category: "c",
                 message: "m",
             };

@@ -3,6 +3,7 @@
 mod delivered;
 mod locate;
 pub(crate) mod ownership;
+mod retired;
 pub(crate) mod store;
 mod writer;
 
@@ -33,22 +34,27 @@ pub use delivered::{delivered_since, undelivered};
 use locate::DOUBT;
 #[doc(hidden)]
 pub use locate::{admit_removal, locate, other_partitions};
+pub use retired::{Retired, RetiredStore, is_retired_key, retire};
 pub use store::{LetterStore, file_failure};
 use store::{OpenTable, table, table_failure};
 pub(crate) use writer::WorkerDeadLetters;
 
-/// Returns the path of the sink's dead-letter file, or an error if none is configured.
+/// What is wrong with `dead_letter.path` if a sink has no store for dead letters.
+pub(crate) const NO_STORE: &str = "is not set, and the default file cannot be written, so a row \
+    that is not delivered stops the sink; set it to a writable file, or set dead_letter.store";
+
+/// Returns the path of the sink's dead-letter file, or an error if it has none.
 pub fn configured_path(config: &Config) -> Result<PathBuf, Failure> {
     let relocated = state::relocated(config);
     let config = relocated.as_ref().unwrap_or(config);
-    config.dead_letter.path.clone().ok_or_else(|| {
-        let missing =
-            "is not set, so rejected rows were only reported in the log; set it to store them";
-        Failure::from(config.wrong("dead_letter.path", missing))
-    })
+    config
+        .dead_letter
+        .path
+        .clone()
+        .ok_or_else(|| Failure::from(config.wrong("dead_letter.path", NO_STORE)))
 }
 
-/// Returns the sink's dead letters, or `None` if it is not configured to store any.
+/// Returns the sink's dead letters, or `None` if it has no store for them.
 ///
 /// # Errors
 /// Returns an error if the dead-letter store cannot be read.

@@ -91,6 +91,7 @@ impl Deployment {
         if is_unset && mode.shares_target() {
             config.set_other_rows(OtherRows::Keep);
         }
+        crate::state::keep_by_default(&mut config);
         previous_rows::check(&config, &inspection)?;
         checkpoints::check_other_rows(&config, &inspection, mode)?;
         let connect = connect_options(&config)?;

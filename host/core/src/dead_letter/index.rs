@@ -9,18 +9,25 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::{Entry, KEY_VIOLATION};
-use crate::types::Timestamp;
+use super::{Entry, KEY_VIOLATION, Refused, texts};
+use crate::chunk::Chunk;
+use crate::types::{Op, Timestamp, View};
 
-/// The message of a [`tombstone`].
-const RESOLVED: &str = "the key is unique again";
+/// The message of a tombstone, which is a line that removes the key violations of its series up to
+/// its own timestamp.
+pub(super) const RESOLVED: &str = "the key is unique again";
 
 /// An in-memory summary of a dead-letter store: ids and sizes, but no row values.
 #[derive(Debug, Default)]
 pub struct Index {
     ids: BTreeSet<u128>,
-    /// The timestamp and total size of the latest dead letters in each [`series`].
-    latest: BTreeMap<(u128, bool), (Timestamp, u64)>,
+    /// The timestamp and total size of the latest dead letters in each series. After a tombstone,
+    /// the size is zero.
+    latest: BTreeMap<Series, (Timestamp, u64)>,
+    /// The number of live series of duplicated keys.
+    duplicated_keys: usize,
+    /// The number of live series of withheld rows.
+    withheld_rows: usize,
     live_bytes: u64,
     stored_bytes: u64,
 }
@@ -45,12 +52,38 @@ fn hash(text: &str) -> u128 {
     xxh3_128(text.as_bytes())
 }
 
-/// Returns the series of `entry`. A series is a group of dead letters in which newer ones supersede
-/// older ones. Each key has two series: its rejected snapshot rows, and its key violations. Returns
-/// `None` for an ordinary rejected change, which is never superseded.
-fn series(entry: &Entry) -> Option<(u128, bool)> {
-    let is_violation = entry.category == KEY_VIOLATION;
-    (entry.snapshot || is_violation).then(|| (hash(&entry.key), is_violation))
+/// A group of dead letters in which newer ones supersede older ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Series {
+    /// The rejected snapshot rows of one key, or the copies of one rejected snapshot event.
+    Snapshot(u128),
+    /// The reports that one key is duplicated.
+    DuplicatedKey(u128),
+    /// The copies of one withheld row.
+    WithheldRow(u128),
+}
+
+/// Returns `None` for an ordinary rejected change, which is never superseded.
+fn series(entry: &Entry) -> Option<Series> {
+    let row = || Some(hash_row(&entry.sink_id, &entry.view, entry.text.as_ref()?));
+    if entry.is_withheld() {
+        row().map(Series::WithheldRow)
+    } else if entry.is_duplicated_key() {
+        Some(Series::DuplicatedKey(hash(&entry.key)))
+    } else if entry.event {
+        row().map(Series::Snapshot)
+    } else {
+        entry.snapshot.then(|| Series::Snapshot(hash(&entry.key)))
+    }
+}
+
+fn hash_row(sink_id: &str, view: &str, values: &BTreeMap<String, Option<String>>) -> u128 {
+    let text = serde_json::to_string(&(sink_id, view, values));
+    hash(&text.expect("strings and maps of them have a JSON form"))
+}
+
+fn is_tombstone(entry: &Entry) -> bool {
+    entry.category == KEY_VIOLATION && entry.message == RESOLVED
 }
 
 fn size(entry: &Entry) -> u64 {
@@ -61,27 +94,72 @@ impl Index {
     /// Adds a stored entry to the index. Returns whether its id is new.
     pub fn add(&mut self, entry: &Entry) -> bool {
         self.stored_bytes += size(entry);
-        if let Some(series @ (_, true)) = series(entry)
-            && entry.message == RESOLVED
-        {
-            if !self.is_superseded(entry) {
-                let after = (entry.change.time.saturating_add(1), 0);
-                self.live_bytes -= self
-                    .latest
-                    .insert(series, after)
-                    .map_or(0, |(_, bytes)| bytes);
+        if is_tombstone(entry) {
+            if let Some(series) = series(entry)
+                && !self.is_superseded(entry)
+            {
+                self.live_bytes -= self.latest(entry).map_or(0, |(_, bytes)| bytes);
+                self.set_latest(series, entry.change.time.saturating_add(1), 0);
             }
             return false;
         }
         self.live_bytes = self.live_bytes_with(entry);
         let is_new = self.ids.insert(hash(&entry.id));
-        if let Some(series) = series(entry).filter(|_| is_new && !self.is_superseded(entry)) {
+        if let Some(series) = series(entry)
+            && is_new
+            && !self.is_superseded(entry)
+        {
             let time = entry.change.time;
-            let latest = self.latest.entry(series).or_default();
-            let earlier = if latest.0 == time { latest.1 } else { 0 };
-            *latest = (time, earlier + size(entry));
+            let earlier = match self.latest.get(&series) {
+                Some((latest, bytes)) if *latest == time => *bytes,
+                _ => 0,
+            };
+            self.set_latest(series, time, earlier + size(entry));
         }
         is_new
+    }
+
+    fn set_latest(&mut self, series: Series, time: Timestamp, bytes: u64) {
+        let replaced = self.latest.insert(series, (time, bytes));
+        let was_live = replaced.is_some_and(|(_, bytes)| bytes > 0);
+        let count = match series {
+            Series::Snapshot(_) => return,
+            Series::DuplicatedKey(_) => &mut self.duplicated_keys,
+            Series::WithheldRow(_) => &mut self.withheld_rows,
+        };
+        *count = *count + usize::from(bytes > 0) - usize::from(was_live);
+    }
+
+    /// Returns whether any live dead letter [holds only a key](Entry::is_duplicated_key).
+    pub fn has_duplicated_keys(&self) -> bool {
+        self.duplicated_keys > 0
+    }
+
+    /// Returns whether any live dead letter [holds a withheld row](Entry::is_withheld).
+    pub fn has_withheld_rows(&self) -> bool {
+        self.withheld_rows > 0
+    }
+
+    /// Returns a tombstone for each withheld row that `delivered` puts, unless the row was withheld
+    /// again after that put.
+    pub fn tombstones(&self, sink_id: &str, view: &View, delivered: &Chunk) -> Vec<Vec<u8>> {
+        let is_withheld = |row: &usize| {
+            let hash = hash_row(sink_id, &view.name, &texts(view, delivered, *row));
+            let latest = self.latest.get(&Series::WithheldRow(hash));
+            latest.is_some_and(|(time, bytes)| *bytes > 0 && *time <= delivered.timestamps[*row])
+        };
+        let tombstone = |row| Refused {
+            view,
+            chunk: delivered,
+            row,
+            is_snapshot: false,
+            is_event: true,
+            category: KEY_VIOLATION,
+            message: RESOLVED,
+        };
+        let puts = (0..delivered.rows()).filter(|row| delivered.op(*row) == Op::Put);
+        let resolved = puts.filter(is_withheld);
+        resolved.map(|row| tombstone(row).line(sink_id)).collect()
     }
 
     /// Returns whether an entry with this id is stored.

@@ -32,6 +32,7 @@ fn written() -> String {
             chunk: &chunk,
             row,
             is_snapshot: row == 0,
+            is_event: false,
             category: "too-long",
             message: "the text is too long",
         };
@@ -70,6 +71,7 @@ fn a_tombstone_clears_only_the_key_violations_that_have_ended() {
             chunk: &chunk,
             row: 0,
             is_snapshot: false,
+            is_event: false,
             category,
             message: "",
         };
@@ -120,13 +122,14 @@ fn a_rejection_and_a_key_violation_at_the_same_position_are_both_kept() {
     let view = view(TYPES);
     let mut chunk = Chunk::new(0, view.columns.iter().map(|c| &c.ty));
     let decoder = decoder_for(TYPES, Envelope::Upsert);
-    decoder.decode(&change(10, 1, "a"), &mut chunk).unwrap();
+    decoder.decode(&deletion(10, 1), &mut chunk).unwrap();
     let [violation, rejection] = [KEY_VIOLATION, "too-long"].map(|category| {
         let refused = Refused {
             view: &view,
             chunk: &chunk,
             row: 0,
             is_snapshot: false,
+            is_event: false,
             category,
             message: "",
         };

@@ -19,6 +19,10 @@
 //!   -(1, b)      c                put c       put c       -(1, b) +(1, c)
 //! ```
 //!
+//! An event sink would lose a row that leaves the view before it is sent, so each row that is withheld
+//! from such a sink becomes a dead letter. The stream has the values of a single new row. If several
+//! rows change at once, and in a snapshot, the lookup finds them.
+//!
 //! The host does not remember across a restart which row it delivered. It always picks the row that
 //! sorts first by text, which depends only on the view, so that snapshots, resyncs and repeated
 //! events all agree. The subscription could compute that row too, but a minimum would keep every
@@ -45,7 +49,7 @@ use crate::release::Role;
 use crate::statements;
 use crate::types::{CLOSED, Frontier, Timestamp, View};
 use duplicates::{Duplicates, Overflow};
-use lookup::{KeyRequest, Lookup};
+use lookup::{KeyRequest, Lookup, Withholds};
 use row::{KeyColumns, KeyId, OwnedRow, values};
 
 /// The position of the timestamp column. This and the following positions apply to both the view's
@@ -62,8 +66,10 @@ const LOOKUP_IDLE_MS: u64 = 10_000;
 /// What the sink gets while a key has several rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum WatchMode {
+    /// The sink gets a delete for the key. In all other modes, the key watch decides which of the
+    /// key's rows a snapshot has.
     Delete,
-    /// The sink gets no changes for the key, and keeps the row that it has.
+    /// The event sink gets no changes for the key.
     Withhold,
     /// Whenever a change may have removed the key's row in the target, the sink gets the key's
     /// first row (in text order) as a replacement.
@@ -71,13 +77,6 @@ pub(super) enum WatchMode {
     /// The sink gets the changes of the key's first row (in text order). Used with the diff
     /// envelope.
     FirstRow,
-}
-
-impl WatchMode {
-    /// Returns whether a snapshot gets the rows of duplicated keys from the key watch.
-    pub(super) fn supplies_rows(self) -> bool {
-        matches!(self, Self::Replace | Self::FirstRow)
-    }
 }
 
 pub(super) enum Output {
@@ -88,12 +87,17 @@ pub(super) enum Output {
     Replaced(OwnedRow),
     /// A duplicated key that needs a dead letter, but has no `key_violation` row in the stream.
     Violation(Timestamp, Key),
+    /// A put of a row that an event sink does not get, and that needs a dead letter. It is reported
+    /// in addition to the row of the stream, and consumes no ordinal.
+    Withheld(OwnedRow),
 }
 
 pub(super) struct KeyWatch {
     object: Object,
     view: View,
     mode: WatchMode,
+    /// Whether the rows that the sink does not get become dead letters.
+    pub(super) keeps_withheld_rows: bool,
     as_of: Timestamp,
     subscription: Connection,
     /// The positions of the key columns in the rows of the duplicates subscription.
@@ -111,8 +115,17 @@ pub(super) struct KeyWatch {
     sources: Vec<Option<usize>>,
     queue: VecDeque<(Timestamp, OwnedRow)>,
     ready: VecDeque<Output>,
-    /// Whether the view's subscription waits to start until the initial duplicates are known.
-    is_deferred: bool,
+    /// The snapshot that waits to start until the initial duplicates are known.
+    deferred: Option<Snapshot>,
+}
+
+/// Why a view is read in full.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Snapshot {
+    /// The rows are for the sink, in a snapshot or a resync.
+    ForSink,
+    /// The rows only rebuild the ledger, so none of them is withheld.
+    ForLedger,
 }
 
 /// Omits row values, which must not appear in logs.
@@ -157,6 +170,7 @@ impl KeyWatch {
             object: read.as_ref().clone(),
             view: view.clone(),
             mode,
+            keeps_withheld_rows: false,
             as_of,
             subscription,
             watched_key: leading(),
@@ -168,7 +182,7 @@ impl KeyWatch {
             sources: Vec::new(),
             queue: VecDeque::new(),
             ready: VecDeque::new(),
-            is_deferred: false,
+            deferred: None,
         }
     }
 
@@ -183,30 +197,47 @@ impl KeyWatch {
 
     /// Delays the view's snapshot until the watch knows the initial duplicates. Otherwise the
     /// server would have to buffer the whole snapshot in the meantime.
-    pub(super) fn defer(&mut self) {
-        self.is_deferred = true;
+    pub(super) fn defer(&mut self, snapshot: Snapshot) {
+        self.deferred = Some(snapshot);
     }
 
     /// Returns whether a subscription that was delayed by [`Self::defer`] may start now. Returns
     /// true at most once.
     pub(super) fn take_deferred(&mut self) -> bool {
-        let may_start =
-            self.duplicates.frontier > self.as_of && std::mem::take(&mut self.is_deferred);
+        let is_known = self.duplicates.frontier > self.as_of;
+        let Some(snapshot) = self.deferred.take_if(|_| is_known) else {
+            return false;
+        };
+        let withholds = match snapshot {
+            Snapshot::ForSink => self.withholds(),
+            Snapshot::ForLedger => Withholds::Nothing,
+        };
+        let supplies_rows = matches!(self.mode, WatchMode::Replace | WatchMode::FirstRow);
         // The rows of a streamed snapshot bypass the watch, so look up the rows of all duplicated
         // keys up front.
-        if may_start && self.mode.supplies_rows() {
+        if supplies_rows || withholds != Withholds::Nothing {
             let keys = self.duplicates.keys().map(|(key, id)| (key.clone(), id));
             for (key, id) in keys.collect::<BTreeMap<_, _>>() {
                 self.lookup.add(KeyRequest {
                     id,
                     key,
-                    needs_letter: self.duplicates.change(id).needs_letter,
+                    needs_letter: supplies_rows && self.duplicates.change(id).needs_letter,
+                    withholds,
                     remains: true,
                     ..KeyRequest::default()
                 });
             }
         }
-        may_start
+        true
+    }
+
+    /// Returns which rows of a duplicated key a lookup must report.
+    fn withholds(&self) -> Withholds {
+        match self.mode {
+            WatchMode::Withhold => Withholds::AllRows,
+            WatchMode::FirstRow if self.keeps_withheld_rows => Withholds::OtherRows,
+            _ => Withholds::Nothing,
+        }
     }
 
     /// Returns the currently duplicated keys, or `None` if the mode deletes them from the target.
@@ -316,6 +347,9 @@ impl KeyWatch {
         is_ended: bool,
         cx: &mut Context,
     ) -> Option<Output> {
+        if let Some(row) = self.lookup.pop_withheld() {
+            return Some(self.withheld(&row, names));
+        }
         while self.ready.is_empty()
             && let Some(found) = self.lookup.pop()
         {

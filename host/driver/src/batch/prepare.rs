@@ -4,6 +4,7 @@ use std::io;
 use std::sync::{Arc, Mutex};
 
 use mz_sink_protocol::batch::{PullError, SinkError};
+use mz_sink_protocol::chunk::Chunk;
 use mz_sink_protocol::dead_letter::{KEY_VIOLATION, Refused};
 use mz_sink_protocol::delivery::{BatchKey, DeliveryMode, PieceSize, Settled};
 use mz_sink_protocol::release::{STREAMED, Segment};
@@ -107,6 +108,11 @@ impl Prepare {
         Ok(netted)
     }
 
+    /// Returns the rows of a segment that is not streamed. May block on disk I/O.
+    pub(crate) fn rows_of(&self, segment: &Segment) -> Result<Arc<Chunk>, PullError> {
+        load(&Part::of(segment), &self.spill)
+    }
+
     /// Keeps in memory the rows of `dead` that are still queued for spilling. They could otherwise
     /// be discarded before [`Self::dead_letter`] logs them. Returns how many bytes of memory `dead`
     /// then holds.
@@ -124,6 +130,10 @@ impl Prepare {
     /// Writes the rows that the sink has not acknowledged to the dead-letter log. May block on disk
     /// I/O.
     pub(crate) fn dead_letter(&self, dead: &DeadLetter) -> io::Result<()> {
+        // A key violation is not a change of the row that the sink has, so it has no previous row.
+        if self.pairs_rows && dead.category == KEY_VIOLATION {
+            return self.unpaired().dead_letter(dead);
+        }
         let (parts, segments) = self
             .parts(&dead.views, &dead.segments, &[])
             .map_err(io::Error::other)?;
@@ -139,6 +149,7 @@ impl Prepare {
                 chunk: &chunk,
                 row,
                 is_snapshot: false,
+                is_event: self.mode.sends_events(),
                 category: &dead.category,
                 message: &dead.message,
             });

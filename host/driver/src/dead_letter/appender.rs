@@ -74,15 +74,31 @@ impl Appender {
                 self.path.display(),
             )));
         }
+        self.write(lines)
+    }
+
+    /// Durably appends complete lines, whatever the limit is.
+    pub(super) fn write(&mut self, lines: &[u8]) -> io::Result<()> {
+        if lines.is_empty() {
+            return Ok(());
+        }
         // Append in a single write, so that the lines of concurrent workers do not interleave.
         self.file.write_all(lines)?;
         self.file.sync_data()?;
         self.catch_up()
     }
 
+    /// Returns the index of all lines in the file.
+    pub(super) fn index(&mut self) -> io::Result<&Index> {
+        self.catch_up()?;
+        Ok(&self.index)
+    }
+
     /// Appends a tombstone for each dead letter whose key violation is in `resolved`.
     pub(super) fn clear_violations(&mut self, resolved: &ResolvedViolations) -> io::Result<()> {
-        self.catch_up()?;
+        if !self.index()?.has_duplicated_keys() {
+            return Ok(());
+        }
         let mut tombstones = String::new();
         read_lines(&self.file, 0, |line| {
             let entry = resolved
@@ -91,12 +107,7 @@ impl Appender {
             tombstones.extend(entry.as_ref().and_then(index::tombstone));
             Ok(())
         })?;
-        if tombstones.is_empty() {
-            return Ok(());
-        }
-        self.file.write_all(tombstones.as_bytes())?;
-        self.file.sync_data()?;
-        self.catch_up()
+        self.write(tombstones.as_bytes())
     }
 
     /// Indexes the lines that any worker has appended, and compacts the file if that is due.

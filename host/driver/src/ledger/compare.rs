@@ -1,6 +1,6 @@
 //! Reads one view of a batch into ledger entries, and computes its difference from the ledger.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::future::poll_fn;
 use std::sync::Arc;
 
@@ -123,7 +123,13 @@ impl ViewRows<'_> {
         let mut all = (!table.layouts().eq([&self.layout])).then(|| self.sorter());
         let (mut codec, mut marks) = (self.codec(), self.sorter());
         let (mut open, mut key, mut ordinal) = (self.empty_chunk(), Vec::new(), 0_u32);
-        self.doubt_duplicates(&mut marks).await?;
+        // An event sink's entries go on showing which row of a duplicated key the receiver has.
+        let mut duplicated = HashSet::new();
+        if letters.is_some() && all.is_none() {
+            duplicated.extend(self.duplicated_keys());
+        } else {
+            self.doubt_duplicates(&mut marks).await?;
+        }
         if let Some(all) = &mut all {
             self.doubt_duplicates(all).await?;
         }
@@ -186,7 +192,7 @@ impl ViewRows<'_> {
             spool.take(&mut open)?;
             let missing = delivered.into_missing();
             let is_kept = |key: &[u8], state| match state {
-                _ if !is_in_pass(key) => true,
+                _ if !is_in_pass(key) || duplicated.contains(key) => true,
                 State::Present(digest) => !missing.contains(Fingerprints::of(key, digest)),
                 _ => false,
             };

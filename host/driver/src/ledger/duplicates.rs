@@ -1,6 +1,7 @@
 //! Prevents a snapshot or a resync from deleting a key that has several rows in the view. Applies
 //! to views that are watched for duplicated keys.
 
+use mz_sink_protocol::duplicates::Key;
 use mz_sink_protocol::ledger::{Layout, Run, State, Version};
 use mz_sink_protocol::types::Frontier;
 
@@ -17,17 +18,26 @@ impl ViewRows<'_> {
     /// Marks duplicated keys as in doubt. An upsert snapshot omits them, but they must not be
     /// deleted: the target keeps whichever row it has.
     pub(super) async fn doubt_duplicates(&mut self, marks: &mut Sorter) -> Result<(), Error> {
-        let Some((keys, time)) = self.duplicates.filter(|_| !self.layout.has_whole_rows()) else {
+        let Some((_, time)) = self.duplicates else {
             return Ok(());
         };
-        let codec = self.codec();
-        for values in keys.0.iter() {
-            if let Some(key) = codec.key_of_values(self.view, values) {
-                let version = Version::new(time, State::Rejected);
-                marks.push(self.log, &key, version).await?;
-            }
+        for key in self.duplicated_keys() {
+            let version = Version::new(time, State::Rejected);
+            marks.push(self.log, &key, version).await?;
         }
         Ok(())
+    }
+
+    /// Returns the ledger keys that have several rows in the snapshot.
+    pub(super) fn duplicated_keys(&self) -> Vec<Vec<u8>> {
+        match self.duplicates {
+            Some((keys, _)) if !self.layout.has_whole_rows() => {
+                let codec = self.codec();
+                let encode = |values: &Key| codec.key_of_values(self.view, values);
+                keys.0.iter().filter_map(encode).collect()
+            }
+            _ => Vec::new(),
+        }
     }
 
     /// Returns ledger entries that correct the row counts, so that each key has only one delivered

@@ -32,6 +32,7 @@ mod scan;
 mod spool;
 mod store;
 mod tee;
+mod withheld;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

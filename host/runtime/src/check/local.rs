@@ -37,7 +37,7 @@ pub(super) fn check(deployment: &Deployment, report: &mut Report) -> Result<(), 
             "dead-letters",
             "",
             Level::Warning,
-            "rejected rows are only reported in the log; set dead_letter.path to store them",
+            format!("dead_letter.path {}", crate::dead_letters::NO_STORE),
         ),
         // The name of the default dead-letter file is not known until the sink is first claimed and
         // gets its identity, so only the folder can be checked.

@@ -53,6 +53,7 @@ fn parse(bytes: &[u8]) -> Deliveries {
 fn is_delivered(deliveries: &Deliveries, entry: &Entry) -> bool {
     let of_view = deliveries.get(&format!("{VIEW_PREFIX}{}", entry.view));
     entry.category != POSSIBLE_LEFTOVER
+        && !entry.is_withheld()
         && deliveries.get(&entry.key).max(of_view) > Some(&entry.change.time)
 }
 

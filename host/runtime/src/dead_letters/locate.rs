@@ -9,6 +9,7 @@ use mz_sink_driver::{LetterFile, LetterFileError};
 use mz_sink_message::{command, setting};
 
 use super::ownership;
+use super::retired::is_retired_key;
 use super::store::{file_failure, table, table_failure};
 use crate::checkpoint_ops;
 use crate::deployment::Deployment;
@@ -117,7 +118,7 @@ fn fall_back(
     let message = error.message().clone().after(format!("{DOUBT}: "));
     let doubt = Failure::failed_with(error.code(), message.clone());
     let mut keys = other_partitions(&presumed.config)?;
-    keys.retain(|(key, _)| !key.ends_with("@replaced"));
+    keys.retain(|(key, _)| !(key.ends_with("@replaced") || is_retired_key(key)));
     if let Some(own) = &presumed.config.provenance.dead_letters
         && !keys.is_empty()
     {

@@ -13,6 +13,7 @@ use mz_sink_protocol::session::SessionError;
 
 use super::store::{list, table_at};
 use crate::failure::unreachable_store;
+use crate::last_failure::now_ms;
 use crate::state::record;
 
 /// Calls `action` on the rows of the dead-letter table that are stored under `key`. Returns `None`
@@ -126,7 +127,11 @@ pub(crate) fn take_file(
         // If `own` already has dead letters, an earlier run or a clone of the sink left them at
         // this checkpoint address. Rename the file so that they are not overwritten.
         if own.metadata().is_ok_and(|metadata| metadata.len() > 0) {
-            let replaced = own.with_added_extension("replaced");
+            let mut replaced = own.with_added_extension("replaced");
+            // An earlier move has left a file of that name, which may have the only copy of a row.
+            if replaced.is_file() {
+                replaced = own.with_added_extension(format!("{}.replaced", now_ms()));
+            }
             fs::rename(own, &replaced)?;
             tracing::warn!(
                 "the dead letters of an earlier run at this address are now in {}",

@@ -7,9 +7,12 @@ use std::sync::{Arc, Mutex, PoisonError};
 use mz_sink_checkpoints::TableDeadLetters;
 use mz_sink_config::Config;
 use mz_sink_driver::{DeadLetters, FileDeadLetters, LogDeadLetters};
+use mz_sink_protocol::chunk::Chunk;
 use mz_sink_protocol::dead_letter::Refused;
 use mz_sink_protocol::duplicates::ResolvedViolations;
+use mz_sink_protocol::types::View;
 
+use super::NO_STORE;
 use super::delivered::open::OpenKeys;
 use super::store::table;
 use crate::failure::Failure;
@@ -47,7 +50,7 @@ impl WorkerDeadLetters {
         }
         table(config)?;
         Ok(Self {
-            store: Mutex::new((None, Arc::new(log.clone()))),
+            store: Mutex::new((None, Arc::new(NoStore(log.clone())))),
             open_keys: None,
             state,
             limit,
@@ -77,6 +80,24 @@ impl WorkerDeadLetters {
             *open = Some(location);
         }
         Ok(store.clone())
+    }
+}
+
+/// Fails the write of a row that a sink without a writable store would lose.
+struct NoStore(LogDeadLetters);
+
+impl DeadLetters for NoStore {
+    fn keep(&self, refused: &Refused<'_>) -> io::Result<u64> {
+        self.0.keep(refused)?;
+        Err(io::Error::other(format!("dead_letter.path {NO_STORE}")))
+    }
+
+    /// Only logs a duplicated key, because its dead letter would hold no row.
+    fn keep_violations(&self, violations: &[Refused<'_>]) -> io::Result<()> {
+        match violations.iter().find(|refused| refused.is_withheld()) {
+            Some(withheld) => self.keep(withheld).map(drop),
+            None => self.0.keep_violations(violations),
+        }
     }
 }
 
@@ -110,5 +131,13 @@ impl DeadLetters for WorkerDeadLetters {
 
     fn clear_violations(&self, resolved: &ResolvedViolations) -> io::Result<()> {
         self.open()?.clear_violations(resolved)
+    }
+
+    fn has_withheld_rows(&self) -> io::Result<bool> {
+        self.open()?.has_withheld_rows()
+    }
+
+    fn clear_withheld_rows(&self, view: &View, delivered: &Chunk) -> io::Result<()> {
+        self.open()?.clear_withheld_rows(view, delivered)
     }
 }

@@ -53,9 +53,10 @@ use selection::{Location, Selection, as_configured};
 const MAX_NAME_CHARS: usize = 128;
 
 /// Sets `dead_letter.path` to the most likely default file, unless the configuration names a file
-/// or a table. The path stays unset if the file's folder is not writable.
+/// or a table. The path stays unset if the file's folder is not writable. Every deployment and every
+/// function that reads dead letters applies this default itself.
 pub fn keep_by_default(config: &mut Config) {
-    if config.dead_letter.path.is_none() && config.dead_letter_store.is_none() {
+    if lacks_dead_letter_store(config) {
         let home = Home::read(config);
         let location = Location::default_dead_letters(&home, &Selection::presumed(config).decision);
         let path = location.readable().clone();
@@ -67,6 +68,10 @@ pub fn keep_by_default(config: &mut Config) {
             config.set_default_dead_letters(Some(path));
         }
     }
+}
+
+fn lacks_dead_letter_store(config: &Config) -> bool {
+    config.dead_letter.path.is_none() && config.dead_letter_store.is_none()
 }
 
 /// The best guess at where a sink's dead letters are, made without reading its checkpoint.
@@ -83,7 +88,8 @@ pub(crate) struct Presumed {
 }
 
 pub(crate) fn presume(config: &Config) -> Presumed {
-    let config = as_configured(config);
+    let mut config = as_configured(config);
+    keep_by_default(&mut config);
     let selected = Selection::presumed(&config);
     Presumed {
         config: selected.locate(&config),
@@ -100,7 +106,9 @@ pub(crate) fn relocated(config: &Config) -> Option<Config> {
     let has_partitions =
         || (Home::read(config).records.iter()).any(|record| record.partition.is_own());
     let is_open = config.provenance.dead_letters.is_none()
-        && (config.has_default_dead_letters() || has_partitions());
+        && (config.has_default_dead_letters()
+            || lacks_dead_letter_store(config)
+            || has_partitions());
     is_open.then(|| presume(config).config)
 }
 

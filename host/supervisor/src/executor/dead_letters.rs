@@ -173,8 +173,13 @@ impl Executor {
         }
         if access == Access::List {
             for (key, count) in dead_letters::other_partitions(&config)? {
+                let owner = if dead_letters::is_retired_key(&key) {
+                    "a retired sink with this id has left"
+                } else {
+                    "another sink with this id may be using"
+                };
                 self.notes.push(format!(
-                    "ignoring {} under the key {key}, which another sink with this id may be using; \
+                    "ignoring {} under the key {key}, which {owner}; \
                      `--partition {key}` selects that key",
                     counted(count)
                 ));

@@ -2,8 +2,8 @@
 
 use mz_sink_compare::verification::Unrepaired;
 use mz_sink_driver::{Belongings, SteerFailure};
-use mz_sink_message::{Message, short_command};
-use mz_sink_protocol::dead_letter::Entry;
+use mz_sink_message::shell_word;
+use mz_sink_runtime::dead_letters::{Retired, RetiredStore};
 use mz_sink_runtime::ledger::SinkLedger;
 use mz_sink_runtime::{Config, Deployment, Failure, checkpoint_ops, dead_letters, last_failure};
 
@@ -13,6 +13,8 @@ use crate::commands::confirm::require;
 use crate::commands::target::Intent;
 use crate::output::{self, one_line};
 use crate::telemetry::{self, LogFormat};
+
+const TABLE: &str = "the table mz_wasm_sink_dead_letters";
 
 /// Arguments of `retire`.
 #[derive(clap::Args)]
@@ -95,21 +97,15 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
         } else {
             ""
         };
-        let file = config.dead_letter.path.as_ref().filter(|it| it.exists());
+        let has_file = (config.dead_letter.path.as_ref()).is_some_and(|path| path.exists());
         let has_rows = config.dead_letter_store.is_some()
             && dead_letters::list(config)?.is_some_and(|letters| !letters.is_empty());
-        let is_shared = (file.is_some() || has_rows) && state.shares_dead_letters();
-        if is_shared {
-            let message = Message::with(
-                "the dead letters are kept, because this sink id may have used their store at \
-                 another address too; {} removes them",
-                [short_command("dlq discard")],
-            );
-            tracing::warn!(message = message.logged());
+        let is_shared = (has_file || has_rows) && state.shares_dead_letters();
+        if (has_file || has_rows) && !is_shared {
+            found.push(format!(
+                "{copy}the store of dead letters; any that it has are moved and kept"
+            ));
         }
-        let (letters, in_table) = (file.filter(|_| !is_shared), has_rows && !is_shared);
-        found.extend(letters.map(|path| format!("{copy}the dead letters in {}", path.display())));
-        found.extend(in_table.then(|| format!("{copy}the dead letters in their table")));
         let mut ledger = SinkLedger::locate(&deployment)?;
         let has_ledger = !ledger.is_missing_file() && ledger.exists().await?;
         found.extend(has_ledger.then(|| format!("{copy}the ledger in {}", ledger.location())));
@@ -117,6 +113,9 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
             found.push("the record of its last failure".into());
         }
         if found.is_empty() {
+            if is_shared {
+                print_shared_letters(config)?;
+            }
             let id = &deployment.config.sink_id;
             return output::print(&format!("found nothing to remove for the sink `{id}`\n"));
         }
@@ -132,14 +131,15 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
         if is_in_target {
             remove(&deployment, keep_data).await?;
         }
+        // The dead letters move only once the checkpoint is gone, because a sink that is not retired
+        // needs them. Until they have moved, its record and its ledger lead another attempt to them.
+        if is_shared {
+            print_shared_letters(&state.config())?;
+        } else {
+            move_letters(&state.config())?;
+        }
         if has_ledger {
             ledger.remove().await?;
-        }
-        if in_table {
-            dead_letters::discard_ids(&state.config(), &[])?;
-        }
-        if letters.is_some() {
-            remove_dead_letters(&state.config())?;
         }
         state.forget();
         last_failure::remove(&deployment.config)?;
@@ -147,7 +147,9 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
             let file = one_line(&file.to_string_lossy());
             output::print(&format!("kept {file}, which belongs to another address\n"))?;
         }
-        for (key, count) in dead_letters::other_partitions(&state.config()).unwrap_or_default() {
+        let mut others = dead_letters::other_partitions(&state.config()).unwrap_or_default();
+        others.retain(|(key, _)| !dead_letters::is_retired_key(key));
+        for (key, count) in others {
             let letters = mz_sink_message::plural::counted(count, "dead letter", "dead letters");
             output::print(&format!(
                 "kept {letters} of another address, under the key {key}\n"
@@ -159,17 +161,39 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
     })
 }
 
-/// Deletes the file, or only this sink's lines if others use it too.
-fn remove_dead_letters(config: &Config) -> Result<(), Failure> {
-    let is_foreign = |it: &Entry| it.sink_id != config.sink_id;
-    if dead_letters::read(config).is_ok_and(|it| it.letters().entries.iter().any(is_foreign)) {
-        return dead_letters::discard_ids(config, &[]).map(drop);
+/// Says which dead letters stay in their store, because another address may use it too.
+fn print_shared_letters(config: &Config) -> Result<(), Failure> {
+    let count = dead_letters::list(config)?.map_or(0, |letters| letters.len());
+    if count == 0 {
+        return Ok(());
     }
-    let path = dead_letters::configured_path(config)?;
-    std::fs::remove_file(&path).map_err(|error| {
-        Failure::failed("dead-letter", format!("{}: {error}", path.display()))
-            .advise("remove it manually")
-    })
+    let store = match &config.dead_letter.path {
+        Some(path) => one_line(&path.to_string_lossy()),
+        None => TABLE.into(),
+    };
+    output::print(&format!(
+        "kept {} in {store}, which this sink id may have used at another address too\n",
+        dead_letters::counted(count)
+    ))
+}
+
+/// Moves the dead letters to where no later sink finds them, and says where that is.
+fn move_letters(config: &Config) -> Result<(), Failure> {
+    let Some(Retired { count, store }) = dead_letters::retire(config)? else {
+        return Ok(());
+    };
+    let letters = count.map_or("the dead letters".into(), dead_letters::counted);
+    let (location, flag, value) = match store {
+        RetiredStore::File(path) => {
+            let path = one_line(&path.to_string_lossy());
+            (path.clone(), "--file", path)
+        }
+        RetiredStore::Table { key } => (format!("{TABLE} under the key {key}"), "--partition", key),
+    };
+    output::print(&format!(
+        "kept {letters} in {location}; to read them, run `dlq list` and `dlq show` with {flag} {}\n",
+        shell_word(&value)
+    ))
 }
 
 async fn remove(deployment: &Deployment, keep_data: bool) -> Result<(), Failure> {

@@ -1,7 +1,7 @@
 //! Decides which changes are withheld, and what replaces them.
 
 use super::duplicates::KeyState;
-use super::lookup::KeyRequest;
+use super::lookup::{KeyRequest, Withholds};
 use super::row::{OwnedRow, values};
 use super::{CHANGE, DATA, KeyWatch, Output, WatchMode, position};
 use crate::decode::Fields;
@@ -25,6 +25,7 @@ impl KeyWatch {
                 key: self.stream_key.key(&row),
                 needs_letter: self.duplicates.change(id).needs_letter,
                 needs_before: true,
+                withholds: self.withholds(),
                 remains: state == KeyState::Duplicated,
                 ..KeyRequest::default()
             });
@@ -38,6 +39,10 @@ impl KeyWatch {
         let is_delete = row.get(CHANGE) == Some(b"delete");
         let is_snapshot = self.duplicates.time == self.as_of;
         let state = self.duplicates.state(id);
+        if state == KeyState::Duplicated && is_put && !is_snapshot && self.keeps_withheld_rows {
+            let copy = OwnedRow::new(values(&row, row.len()));
+            self.ready.push_back(Output::Withheld(copy));
+        }
         let (needs_letter, needs_row) = match (state, self.mode) {
             (KeyState::Unique, _) => {
                 let puts = self.puts.as_mut().filter(|_| !is_snapshot);
@@ -62,8 +67,19 @@ impl KeyWatch {
                 // still valid and needs no lookup.
                 (change.needs_letter, !(change.is_first && is_put))
             }
-            (KeyState::Duplicated, WatchMode::Withhold) if !is_snapshot => {
-                (self.duplicates.change(id).needs_letter, false)
+            (KeyState::Duplicated, WatchMode::Withhold) => {
+                // If several rows of the key have changed, the stream has none of their values.
+                if !(is_put || is_delete || is_snapshot) && self.lookup.get_mut(id).is_none() {
+                    self.lookup.add(KeyRequest {
+                        id,
+                        key: self.stream_key.key(&row),
+                        needs_before: true,
+                        withholds: Withholds::AllRows,
+                        remains: true,
+                        ..KeyRequest::default()
+                    });
+                }
+                (false, false)
             }
             (KeyState::Duplicated, _) => {
                 row.set(CHANGE, "key_violation");
@@ -99,41 +115,64 @@ impl KeyWatch {
         Output::Replaced(row)
     }
 
-    /// Queues the rows that a lookup has found for a key, as replacements for the key's withheld
-    /// changes.
-    pub(super) fn substitute(&mut self, found: KeyRequest, names: &[String]) {
+    /// Converts the values that follow the leading columns into a row of the view's stream.
+    fn stream_row<'a>(
+        &self,
+        change: &str,
+        data: impl Iterator<Item = Option<&'a [u8]>> + Clone,
+    ) -> OwnedRow {
+        let mut buffer = itoa::Buffer::new();
+        let head = [buffer.format(self.duplicates.time), "f", change];
+        let head = head.map(|field| Some(field.as_bytes()));
+        // The closure shortens the lifetime of the values to that of `head`.
+        OwnedRow::new(
+            head.into_iter()
+                .chain(data.map(|value| value.map(|bytes| &bytes[..]))),
+        )
+    }
+
+    /// Converts a row that a lookup has found into a row of the view's stream, whose columns have
+    /// these `names`.
+    fn found_row(&mut self, change: &str, row: &OwnedRow, names: &[String]) -> OwnedRow {
         if self.sources.is_empty() {
             let names = names.iter().skip(DATA);
             self.sources = names.map(|name| position(&self.object, name)).collect();
         }
-        let (time, sources) = (self.duplicates.time, &self.sources);
-        let role = Role::Substitute(found.ordinal.unwrap_or(SUBSTITUTE_ORDINAL));
-        let mut buffer = itoa::Buffer::new();
-        let printed = buffer.format(time);
-        let head =
-            |change: &'static str| [printed, "f", change].map(|field| Some(field.as_bytes()));
-        let whole = |change: &'static str, row: &OwnedRow| {
-            let data = sources.iter().map(|at| row.get((*at)?));
-            Output::Row(OwnedRow::new(head(change).into_iter().chain(data)), role)
-        };
+        self.stream_row(change, self.sources.iter().map(|at| row.get((*at)?)))
+    }
+
+    /// Reports a row that a lookup has found, and that the sink does not get.
+    pub(super) fn withheld(&mut self, row: &OwnedRow, names: &[String]) -> Output {
+        let is_diff = self.mode == WatchMode::FirstRow;
+        let put = if is_diff { "1" } else { "upsert" };
+        Output::Withheld(self.found_row(put, row, names))
+    }
+
+    /// Queues the rows that a lookup has found for a key, as replacements for the key's withheld
+    /// changes.
+    pub(super) fn substitute(&mut self, found: KeyRequest, names: &[String]) {
+        let mut rows = Vec::new();
         match (self.mode, &found.before, &found.after) {
+            _ if found.withholds == Withholds::AllRows => {}
             (WatchMode::FirstRow, Some(before), Some(after))
                 if values(before, before.len()).eq(values(after, after.len())) => {}
             (WatchMode::FirstRow, before, after) => {
-                self.ready.extend(before.iter().map(|row| whole("-1", row)));
-                self.ready.extend(after.iter().map(|row| whole("1", row)));
+                rows.extend(before.iter().map(|row| self.found_row("-1", row, names)));
+                rows.extend(after.iter().map(|row| self.found_row("1", row, names)));
             }
-            (_, _, Some(after)) => self.ready.push_back(whole("upsert", after)),
+            (_, _, Some(after)) => rows.push(self.found_row("upsert", after, names)),
             (_, _, None) => {
                 let key = |at: usize| found.key.get(at)?.as_deref().map(str::as_bytes);
-                let row = head("delete")
-                    .into_iter()
-                    .chain((0..sources.len()).map(key));
-                self.ready.push_back(Output::Row(OwnedRow::new(row), role));
+                let columns = 0..names.len().saturating_sub(DATA);
+                rows.push(self.stream_row("delete", columns.map(key)));
             }
         }
+        let role = Role::Substitute(found.ordinal.unwrap_or(SUBSTITUTE_ORDINAL));
+        let rows = rows.into_iter().map(|row| Output::Row(row, role));
+        self.ready.extend(rows);
         if found.needs_letter {
-            self.ready.push_back(Output::Violation(time, found.key));
+            let violation = Output::Violation(self.duplicates.time, found.key);
+            self.ready.push_back(violation);
         }
     }
 }

@@ -14,10 +14,11 @@
 //! filter must have missed it, so the lookup reads all buckets instead of treating the key as
 //! deleted.
 
-use std::collections::HashMap;
+use std::cmp::Ordering;
+use std::collections::{HashMap, HashSet, VecDeque};
 use std::ops::Range;
 
-use super::row::{KeyColumns, KeyId, OwnedRow, values};
+use super::row::{KeyColumns, KeyId, OwnedRow, hash, values};
 use crate::catalog::Object;
 use crate::classify::{ErrorClass, Phase, classify};
 use crate::decode::Fields;
@@ -44,6 +45,17 @@ const MIN_BYTES: usize = 8 << 20;
 /// needs at least one byte of the bitmap, so this is also the maximum number of ranges.
 const RANGE_BITMAP_BYTES: usize = 512;
 
+/// The rows of a key that the sink does not get. The lookup reports those that the key did not have
+/// just before the lookup's timestamp, because the earlier ones were sent or reported then.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Withholds {
+    #[default]
+    Nothing,
+    /// All rows but the first.
+    OtherRows,
+    AllRows,
+}
+
 /// A key to look up, and its rows once they are found.
 #[derive(Default)]
 pub(super) struct KeyRequest {
@@ -53,6 +65,7 @@ pub(super) struct KeyRequest {
     pub(super) ordinal: Option<u32>,
     pub(super) needs_letter: bool,
     pub(super) needs_before: bool,
+    pub(super) withholds: Withholds,
     /// Whether the key is known to have a row at the lookup's timestamp.
     pub(super) remains: bool,
     /// The key's first row just before the lookup's timestamp, in the object's column order.
@@ -111,6 +124,10 @@ pub(super) struct Lookup {
     max_keys: usize,
     /// The total size of the rows that the current pass has found.
     bytes: usize,
+    /// The withheld rows that were found and not yet returned.
+    withheld: VecDeque<OwnedRow>,
+    /// The hashes of the rows that need no report, because they are older or were reported already.
+    known: HashSet<u128>,
 }
 
 impl Lookup {
@@ -137,6 +154,8 @@ impl Lookup {
             pass: 0..0,
             max_keys: usize::MAX,
             bytes: 0,
+            withheld: VecDeque::new(),
+            known: HashSet::new(),
         }
     }
 
@@ -240,9 +259,27 @@ impl Lookup {
             _ => return,
         };
         let found = values(row, self.width);
-        if let Some(first) = first
-            && found.clone().ge(values(first, self.width))
+        let order = first
+            .as_ref()
+            .map(|first| found.clone().cmp(values(first, self.width)));
+        let withheld = match (request.withholds, order) {
+            (Withholds::Nothing, _) => None,
+            _ if self.state == State::ScanningBefore => {
+                self.known.insert(hash(found.clone()));
+                None
+            }
+            (Withholds::AllRows, _) | (Withholds::OtherRows, Some(Ordering::Greater)) => {
+                Some(OwnedRow::new(found.clone()))
+            }
+            (Withholds::OtherRows, Some(Ordering::Less)) => first.clone(),
+            (Withholds::OtherRows, _) => None,
+        };
+        if let Some(row) = withheld
+            && self.known.insert(hash(values(&row, self.width)))
         {
+            self.withheld.push_back(row);
+        }
+        if order.is_some_and(Ordering::is_ge) {
             return;
         }
         let found = OwnedRow::new(found);
@@ -308,6 +345,12 @@ impl Lookup {
         Ok(())
     }
 
+    /// Returns the next withheld row. These are available during a scan, so that a key with very many
+    /// rows does not fill the memory.
+    pub(super) fn pop_withheld(&mut self) -> Option<OwnedRow> {
+        self.withheld.pop_front()
+    }
+
     /// Returns the next key with its rows. After `None`, call [`Self::start`] to read any remaining
     /// keys.
     pub(super) fn pop(&mut self) -> Option<KeyRequest> {
@@ -320,6 +363,7 @@ impl Lookup {
         }
         if self.pass.start == self.requests.len() {
             (self.requests, self.positions) = Default::default();
+            self.known = HashSet::new();
             (self.pass, self.max_keys, self.filter) = (0..0, usize::MAX, Filter::Keys);
         }
         Some(found)

@@ -12,6 +12,7 @@ use crate::duplicates::Key;
 /// only the text.
 pub(super) type KeyId = u128;
 
+#[derive(Clone)]
 pub(in crate::session) struct OwnedRow {
     bytes: Vec<u8>,
     /// The range of each value in `bytes`, or `None` for NULL.
@@ -41,6 +42,12 @@ impl OwnedRow {
         self.spans[index] = Some(self.append(value.as_bytes()));
     }
 
+    /// Returns the ordinal of this row as a withheld one. It is derived from the values, so the rows
+    /// of one key get distinct idempotency keys, in whichever order a lookup finds them.
+    pub(in crate::session) fn withheld_ordinal(&self) -> u32 {
+        hash(values(self, self.len())) as u32
+    }
+
     pub(super) fn memory_bytes(&self) -> usize {
         self.bytes.len() + size_of_val(self.spans.as_slice())
     }
@@ -65,6 +72,17 @@ pub(super) fn values<R: Fields + ?Sized>(
     (0..count).map(move |at| row.get(at))
 }
 
+/// Returns a hash that identifies a list of values.
+pub(super) fn hash<'a>(values: impl Iterator<Item = Option<&'a [u8]>>) -> u128 {
+    let mut encoded = Vec::with_capacity(64);
+    for value in values {
+        let length = value.map_or(u64::MAX, |bytes| bytes.len() as u64);
+        encoded.extend(length.to_le_bytes());
+        encoded.extend_from_slice(value.unwrap_or_default());
+    }
+    xxh3_128(&encoded)
+}
+
 /// The positions of the key columns within a row, in key order.
 pub(super) struct KeyColumns(pub(super) Vec<usize>);
 
@@ -76,16 +94,7 @@ impl KeyColumns {
     }
 
     pub(super) fn id(&self, row: &(impl Fields + ?Sized)) -> KeyId {
-        let mut encoded = Vec::with_capacity(64);
-        for value in self.0.iter().map(|at| row.get(*at)) {
-            encoded.extend(
-                value
-                    .map_or(u64::MAX, |bytes| bytes.len() as u64)
-                    .to_le_bytes(),
-            );
-            encoded.extend_from_slice(value.unwrap_or_default());
-        }
-        xxh3_128(&encoded)
+        hash(self.0.iter().map(|at| row.get(*at)))
     }
 
     pub(super) fn key(&self, row: &(impl Fields + ?Sized)) -> Key {

@@ -21,6 +21,8 @@ struct Script {
     /// are truncated to three characters.
     delivered: Vec<String>,
     letters: usize,
+    /// The values of the withheld rows.
+    withheld: Vec<String>,
     next_ordinal: u32,
 }
 
@@ -57,8 +59,10 @@ impl Script {
             scan: None,
             delivered: Vec::new(),
             letters: 0,
+            withheld: Vec::new(),
             next_ordinal: 0,
         };
+        script.watch.keeps_withheld_rows = mode != WatchMode::Replace;
         script.drain();
         script
     }
@@ -78,6 +82,10 @@ impl Script {
                     self.accept(&row, Role::Withheld);
                 }
                 Output::Violation(..) => self.letters += 1,
+                Output::Withheld(row) => {
+                    let value = str::from_utf8(row.get(DATA + 1).unwrap()).unwrap();
+                    self.withheld.push(value.into());
+                }
             }
         }
         while let Some(Command::Source {
@@ -196,16 +204,39 @@ fn a_reload_takes_one_scan_and_keeps_order_and_ordinals() {
             numbers(MAX_LETTERS + 5),
         );
         script.reload(&keys, "delete");
-        assert_eq!(
-            (script.letters, script.watch.take_unlisted()),
-            (MAX_LETTERS, 5)
-        );
+        let (letters, unlisted, withheld) = match mode {
+            WatchMode::Withhold => (0, 0, keys.len()),
+            _ => (MAX_LETTERS, 5, 0),
+        };
+        assert_eq!(script.letters, letters);
+        assert_eq!(script.watch.take_unlisted(), unlisted);
+        assert_eq!(script.withheld.len(), withheld);
         assert!(script.watch.is_blocked());
         let sql = script.respond(&keys, "new").unwrap();
         assert!(sql.contains("get_bit") && sql.ends_with("AS OF 12"));
         assert!(script.scan.is_none() && !script.watch.is_blocked());
         assert_eq!(script.delivered, puts(keys.len(), "new"));
-        assert_eq!(script.watch.take_resolved().len(), MAX_LETTERS);
+        assert_eq!(script.watch.take_resolved().len(), letters);
+    }
+}
+
+#[test]
+fn a_lookup_reports_each_new_row_that_the_sink_does_not_get_once() {
+    for (mode, change, expected) in [
+        (WatchMode::Withhold, "key_violation", &["d", "a", "c"][..]),
+        (WatchMode::FirstRow, "1", &["d", "c"]),
+    ] {
+        let mut script = Script::new(mode, ColumnType::Int32);
+        let keys = numbers(1);
+        script.transitions(11, "1", &keys).unwrap();
+        script.changes(11, &[change], &keys);
+        script.respond(&keys, "b").unwrap();
+        for value in ["d", "b", "a", "d"] {
+            let found = row(&["0", value]);
+            script.watch.handle_row(LOOKUP, &found).unwrap();
+        }
+        script.respond(&keys, "c").unwrap();
+        assert_eq!(script.withheld, expected);
     }
 }
 

@@ -46,7 +46,7 @@ pub(super) struct LoadPlan {
     pub(super) views: Arc<[View]>,
     /// The relation and size of each view. A view that needs no snapshot has size zero.
     pub(super) relations: Vec<(Relation, Size)>,
-    /// For each view, the duplicated keys to skip, because the key watch supplies their rows. An
+    /// For each view, the duplicated keys to skip, because the key watch handles their rows. An
     /// entry is `None` until the key watch has found the view's duplicated keys.
     pub(super) omitted: Vec<Option<DuplicateKeys>>,
     /// The views whose hash buckets are compared with the ledger. The sizes of these views are only

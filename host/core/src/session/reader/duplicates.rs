@@ -1,6 +1,7 @@
-//! Writes dead letters for duplicated keys, and clears them when the keys become unique.
+//! Writes dead letters for duplicated keys, and clears them when the keys become unique. Also writes
+//! those of withheld rows, which the driver clears once it has delivered their rows.
 //!
-//! Both updates are durable before the commit that passes their timestamp, so a restart repeats any
+//! The updates are durable before the commit that passes their timestamp, so a restart repeats any
 //! update that is missing.
 
 use std::sync::Arc;
@@ -8,7 +9,7 @@ use std::sync::Arc;
 use super::Reader;
 use crate::chunk::Chunk;
 use crate::cut::Taken;
-use crate::dead_letter::KEY_VIOLATION;
+use crate::dead_letter::{KEY_VIOLATION, WITHHELD};
 use crate::decode::DecodeError;
 use crate::duplicates::{Key, ResolvedViolations};
 use crate::ledger::{Layout, RowCodec};
@@ -17,7 +18,7 @@ use crate::session::command::{Command, DeadLetter, Notice};
 use crate::session::key_watch::WatchMode;
 use crate::session::writer::Reload;
 use crate::session::{Context, OnKeyViolation, SessionConfig, SessionError};
-use crate::types::{Envelope, Timestamp, View};
+use crate::types::{Envelope, Op, Timestamp, View};
 
 impl Reader {
     /// Returns how the view's duplicated keys are handled, or `None` if its key is not watched.
@@ -25,17 +26,18 @@ impl Reader {
         let (spec, config) = (&self.spec, &self.config);
         let is_watched = spec.relies_on_key(config, &config.views[view])
             && spec.watches_key(&self.objects[view], &self.views[view].key_names());
-        let continues = config.on_key_violation != OnKeyViolation::Stall;
+        // A sink that stops at a duplicated key does so before it gets the delete.
+        let stops = config.on_key_violation == OnKeyViolation::Stall;
         is_watched.then(|| match config.envelope {
             Envelope::Diff => WatchMode::FirstRow,
-            Envelope::Upsert if !spec.keeps_duplicated_keys() => WatchMode::Delete,
-            Envelope::Upsert if spec.stores_rows() && continues => WatchMode::Replace,
+            Envelope::Upsert if stops || !spec.keeps_duplicated_keys() => WatchMode::Delete,
+            Envelope::Upsert if spec.stores_rows() => WatchMode::Replace,
             Envelope::Upsert => WatchMode::Withhold,
         })
     }
 
-    /// Records a row with a duplicated key. Such rows are buffered, so that many dead letters share
-    /// one write.
+    /// Records a delete that stands for a duplicated key, or a put that is withheld. Such rows are
+    /// buffered, so that many dead letters share one write.
     pub(super) fn report_violation(
         &mut self,
         row: &Chunk,
@@ -44,7 +46,10 @@ impl Reader {
         check_violation(row, 0, &self.config)?;
         self.backlog.withheld_at = row.timestamps.first().copied();
         let view = row.view as usize;
-        let violations = &mut self.streams[view].violations;
+        let violations = match row.op(0) {
+            Op::Put => &mut self.streams[view].withheld,
+            Op::Delete => &mut self.streams[view].violations,
+        };
         let violations = violations.get_or_insert_with(|| row.empty_like());
         violations.push_from(row, 0);
         if violations.byte_len() >= CHUNK_BYTES {
@@ -57,6 +62,15 @@ impl Reader {
         if let Some(rows) = self.streams[view].violations.take() {
             cx.push(key_violations(rows, &self.views, self.watch_mode(view)));
         }
+        if let Some(rows) = self.streams[view].withheld.take() {
+            cx.push(dead_letters(rows, &self.views, WITHHELD.into()));
+        }
+    }
+
+    /// Dates a dead letter no earlier than the view's snapshot. For a scheduled view, the snapshot's
+    /// timestamp lies in the future.
+    pub(super) fn letter_time(&self, view: usize, time: Timestamp) -> Timestamp {
+        time.max(self.backlog.held[view].snapshot_at().unwrap_or(0))
     }
 
     /// Reports a duplicated key for which the stream has no `key_violation` row.
@@ -67,9 +81,7 @@ impl Reader {
         key: &Key,
         cx: &mut Context,
     ) -> Result<(), SessionError> {
-        // Date the dead letter no earlier than the view's snapshot. For a scheduled view, the
-        // snapshot's timestamp lies in the future.
-        let time = time.max(self.backlog.held[index].snapshot_at().unwrap_or(0));
+        let time = self.letter_time(index, time);
         let view = &self.views[index];
         let codec = RowCodec::new(view, &Layout::identifying(view), 0);
         let mut chunk = Chunk::new(index as u32, view.columns.iter().map(|c| &c.ty));
@@ -150,10 +162,15 @@ pub(in crate::session) fn key_violations(
         Some(WatchMode::FirstRow) => "only one of them is sent",
         _ => "none of them is written",
     };
+    let message = format!("several rows have this key, so {effect}: source.key must be unique");
+    dead_letters(rows, views, message)
+}
+
+fn dead_letters(rows: Chunk, views: &Arc<[View]>, message: String) -> Command {
     Command::DeadLetter(Box::new(DeadLetter {
         views: views.clone(),
         segments: vec![Segment::alone(Arc::new(rows))],
         category: KEY_VIOLATION.into(),
-        message: format!("several rows have this key, so {effect}: source.key must be unique"),
+        message,
     }))
 }

@@ -169,8 +169,10 @@ impl Reader {
                 size,
             )
         };
-        let is_supplied = |view| self.watch_mode(view).is_some_and(WatchMode::supplies_rows);
-        let omitted = |view| (!is_supplied(view)).then(Default::default);
+        let omitted = |view| match self.watch_mode(view) {
+            None | Some(WatchMode::Delete) => Some(Default::default()),
+            Some(_) => None,
+        };
         let plan = LoadPlan {
             omitted: (0..self.views.len()).map(omitted).collect(),
             views: self.views.clone(),

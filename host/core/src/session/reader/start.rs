@@ -12,7 +12,7 @@ use crate::release::{Start, resume_as_of};
 use crate::scan::Scan;
 use crate::session::Context;
 use crate::session::command::Notice;
-use crate::session::key_watch::KeyWatch;
+use crate::session::key_watch::{KeyWatch, Snapshot};
 use crate::slice::Relation;
 use crate::types::{CLOSED, Frontier, Timestamp, View};
 
@@ -302,12 +302,19 @@ impl Reader {
         let watch = watch.map(|(as_of, mode)| {
             let (connection, memory) = (self.watch_connection(view), self.config.memory_bytes);
             let view = &self.views[view];
-            KeyWatch::start(object, view, mode, as_of, connection, memory, cx)
+            let mut watch = KeyWatch::start(object, view, mode, as_of, connection, memory, cx);
+            watch.keeps_withheld_rows = !self.spec.stores_rows();
+            watch
         });
+        let snapshot = if self.rebuild.is_reading {
+            Snapshot::ForLedger
+        } else {
+            Snapshot::ForSink
+        };
         let stream = &mut self.streams[view];
         (stream.watch, stream.duplicates) = (watch, None);
         match &mut stream.watch {
-            Some(watch) if start.is_snapshot() => watch.defer(),
+            Some(watch) if start.is_snapshot() => watch.defer(snapshot),
             _ => self.open_piece(view, cx),
         }
     }

@@ -6,7 +6,7 @@ use super::{Outcome, Phase, Reader};
 use crate::chunk::Chunk;
 use crate::decode::{Decoder, Fields};
 use crate::duplicates::DuplicateKeys;
-use crate::recovery::Keyword;
+use crate::recovery::{Keyword, SinkSpec};
 use crate::release::{Accepted, Role, StreamError};
 use crate::scan::Scan;
 use crate::session::command::{Notice, SourceEvent};
@@ -15,6 +15,7 @@ use crate::session::key_watch::{KeyWatch, Output};
 use crate::session::reservation::Reservation;
 use crate::session::{Context, SessionConfig, SessionError};
 use crate::slice::Size;
+use crate::types::View;
 
 /// How long the start timestamp of a [`Scan`]'s next subscription stays readable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,6 +38,8 @@ pub(super) struct ViewStream {
     pub(super) duplicates: Option<DuplicateKeys>,
     /// The duplicated keys whose dead letters are not written yet.
     pub(super) violations: Option<Chunk>,
+    /// The withheld rows whose dead letters are not written yet.
+    pub(super) withheld: Option<Chunk>,
     pub(super) reservation: Reservation,
     /// Whether the scan's next subscription is due to start, but has not requested its memory
     /// reservation yet.
@@ -59,6 +62,7 @@ impl ViewStream {
             watch: None,
             duplicates: None,
             violations: None,
+            withheld: None,
             reservation: Reservation::new(index),
             is_due: false,
             readable: Readable::Held,
@@ -76,8 +80,26 @@ impl ViewStream {
             watch.stop(cx);
         }
         self.violations = None;
+        self.withheld = None;
         self.decoder = None;
         self.scan = None;
+    }
+
+    /// Returns the decoder for the columns of the subscription's result.
+    fn decoder(
+        &mut self,
+        view: &View,
+        config: &SessionConfig,
+        spec: &SinkSpec,
+    ) -> Result<&Decoder, StreamError> {
+        match &mut self.decoder {
+            Some(decoder) => Ok(decoder),
+            empty => {
+                let mut decoder = Decoder::new(view, config.envelope, &self.names)?;
+                decoder.marks_violations = spec.declares(Keyword::KeyViolations);
+                Ok(empty.insert(decoder))
+            }
+        }
     }
 
     /// Returns whether rows are waiting for the key watch.
@@ -241,9 +263,32 @@ impl Reader {
                     }
                 }
                 Some(Output::Violation(time, key)) => self.report_key(view, time, &key, cx)?,
+                Some(Output::Withheld(row)) => {
+                    self.report_withheld(view, &row, row.withheld_ordinal(), cx)?;
+                }
                 None => return self.end_if_drained(view, cx),
             }
         }
+    }
+
+    /// Records the put of a row that the sink does not get.
+    fn report_withheld(
+        &mut self,
+        index: usize,
+        row: &impl Fields,
+        ordinal: u32,
+        cx: &mut Context,
+    ) -> Result<(), SourceError> {
+        let view = &self.views[index];
+        let broken = |error| stream_error(index, error, &self.config);
+        let decoder = self.streams[index].decoder(view, &self.config, &self.spec);
+        let decoder = decoder.map_err(broken)?;
+        let mut chunk = Chunk::new(index as u32, view.columns.iter().map(|c| &c.ty));
+        let decoded = decoder.decode(row, &mut chunk);
+        decoded.map_err(|error| broken(StreamError::from(error).at(decoder, row)))?;
+        chunk.timestamps[0] = self.letter_time(index, chunk.timestamps[0]);
+        chunk.ordinals[0] = ordinal;
+        Ok(self.report_violation(&chunk, cx)?)
     }
 
     fn accept(
@@ -253,17 +298,9 @@ impl Reader {
         role: Role,
         cx: &mut Context,
     ) -> Result<(), SourceError> {
-        let stream = &mut self.streams[view];
         let broken = |error| stream_error(view, error, &self.config);
-        let decoder = match &stream.decoder {
-            Some(decoder) => decoder,
-            None => {
-                let decoder = Decoder::new(&self.views[view], self.config.envelope, &stream.names);
-                let mut decoder = decoder.map_err(|error| broken(error.into()))?;
-                decoder.marks_violations = self.spec.declares(Keyword::KeyViolations);
-                stream.decoder.insert(decoder)
-            }
-        };
+        let decoder = self.streams[view].decoder(&self.views[view], &self.config, &self.spec);
+        let decoder = decoder.map_err(broken)?;
         let accepted = self.backlog.held[view].accept_as(role, decoder, row);
         match accepted.map_err(|error| broken(error.at(decoder, row)))? {
             Accepted::Nothing => {}

@@ -6,10 +6,10 @@ use serde_json::Value;
 use super::dead_letters::terminate;
 use super::{FAST, ORDERS, Site};
 
-const PAIRED: &str = "sink.event_format = 'before-after'";
+pub(super) const PAIRED: &str = "sink.event_format = 'before-after'";
 
 impl Site {
-    fn configure_webhook(&self, settings: &[&str]) {
+    pub(super) fn configure_webhook(&self, settings: &[&str]) {
         let (url, settings) = (self.receiver.url(), settings.join("\n"));
         let text = format!(
             "sink_id = 's'\ncomponent.file = 'builtin:webhook'\ncheckpoint.store = 'file:s.checkpoint'\n\
@@ -35,12 +35,12 @@ impl Site {
         }
     }
 
-    async fn insert_rows(&self, rows: &str) {
+    pub(super) async fn insert_rows(&self, rows: &str) {
         self.sql(&[&format!("INSERT INTO data.blue VALUES {rows}")])
             .await;
     }
 
-    async fn delete_rows(&self, condition: &str) {
+    pub(super) async fn delete_rows(&self, condition: &str) {
         self.sql(&[&format!("DELETE FROM data.blue WHERE {condition}")])
             .await;
     }

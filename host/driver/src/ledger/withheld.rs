@@ -1,0 +1,61 @@
+//! Finds the withheld rows that an event sink has delivered, although they have dead letters.
+
+use mz_sink_protocol::chunk::Chunk;
+use mz_sink_protocol::ledger::{Entries, Layout, RowCodec, State, reduce};
+use mz_sink_protocol::types::{CLOSED, Frontier, View};
+use mz_sink_replay::events::push_change;
+
+use super::letters::letters_of;
+use super::{Error, Ledger};
+
+impl Ledger {
+    /// Returns the rows that were withheld from `view` before `upper`, and that the receiver has now.
+    pub(crate) async fn delivered_withheld_rows(
+        &mut self,
+        view: &View,
+        upper: Frontier,
+    ) -> Result<Chunk, Error> {
+        let mut withheld = Chunk::new(0, view.columns.iter().map(|c| &c.ty));
+        let mut delivered = withheld.empty_like();
+        // A pending batch was checked before its first attempt. A missing ledger proves nothing.
+        if self.unavailable.is_some() || self.pending.is_some() || self.log.peek().await.is_err() {
+            return Ok(delivered);
+        }
+        let Some(table) = self.log.manifest.tables.get(&view.name).cloned() else {
+            return Ok(delivered);
+        };
+        let layout = Layout::of(view, self.envelope).with_digests_of(&table.layout);
+        if layout != table.layout {
+            return Ok(delivered);
+        }
+        for letter in letters_of(&self.dead_letters, view)? {
+            if letter.is_withheld() && letter.change.time < upper {
+                push_change(&mut withheld, view, self.envelope, &letter);
+            }
+        }
+        let mut codec = RowCodec::new(view, &layout, self.log.manifest.seed);
+        let mut keys = vec![Vec::new(); withheld.rows()];
+        for (row, key) in keys.iter_mut().enumerate() {
+            codec.key(&withheld, row, key);
+        }
+        let found = self.log.look_up(&table.runs, &keys).await?;
+        for (row, entries) in found.iter().enumerate() {
+            if has_row(entries, codec.version(&withheld, row).state) {
+                delivered.push_from(&withheld, row);
+            }
+        }
+        Ok(delivered)
+    }
+}
+
+/// Returns whether the `entries` of a key prove that the receiver has the row with this `state`.
+fn has_row(entries: &Entries, state: State) -> bool {
+    if !matches!(state, State::Counted { .. }) {
+        return entries.newest().is_some_and(|newest| newest.state == state);
+    }
+    let confirmed = entries.0.iter().filter(|(_, is_confirmed)| *is_confirmed);
+    let mut versions = confirmed.map(|(version, _)| *version).collect();
+    reduce(&mut versions, Some(CLOSED));
+    let mut states = versions.iter().map(|version| version.state);
+    states.any(|state| matches!(state, State::Counted { diff: 1.., .. }))
+}
