@@ -314,3 +314,45 @@ proptest! {
         prop_assert_eq!(letters.fragment.is_some(), is_cut);
     }
 }
+
+#[test]
+fn a_withheld_row_stays_until_a_later_put_of_the_same_values() {
+    let view = view(TYPES);
+    let put = |time, value| {
+        let mut chunk = Chunk::new(0, view.columns.iter().map(|c| &c.ty));
+        let decoder = decoder_for(TYPES, Envelope::Upsert);
+        decoder.decode(&change(time, 1, value), &mut chunk).unwrap();
+        chunk
+    };
+    let mut file = Vec::new();
+    for (time, value) in [(10, "b"), (11, "c"), (14, "b")] {
+        let refused = Refused {
+            view: &view,
+            chunk: &put(time, value),
+            row: 0,
+            is_snapshot: false,
+            is_event: true,
+            category: KEY_VIOLATION,
+            message: WITHHELD,
+        };
+        file.push(refused.line("s"));
+    }
+    let resolved = ResolvedViolations::before_snapshot("s", &view, 20);
+    assert!(file.iter().all(|line| resolved.select(line).is_none()));
+    for (time, value, expected) in [
+        (12, "a", &[11, 14][..]),
+        (13, "b", &[11, 14]),
+        (15, "b", &[11]),
+        (16, "c", &[]),
+    ] {
+        let mut index = index::Index::default();
+        for line in &file {
+            index.add(&index::parse(line).unwrap());
+        }
+        assert!(index.has_withheld_rows() && !index.has_duplicated_keys());
+        file.extend(index.tombstones("s", &view, &put(time, value)));
+        let letters = Letters::parse(str::from_utf8(&file.concat()).unwrap()).unwrap();
+        let times = letters.entries.iter().map(|entry| entry.change.time);
+        assert_eq!(Vec::from_iter(times), expected);
+    }
+}

@@ -204,8 +204,10 @@ impl KeyWatch {
     /// Returns whether a subscription that was delayed by [`Self::defer`] may start now. Returns
     /// true at most once.
     pub(super) fn take_deferred(&mut self) -> bool {
-        let is_known = self.duplicates.frontier > self.as_of;
-        let Some(snapshot) = self.deferred.take_if(|_| is_known) else {
+        if self.duplicates.frontier <= self.as_of {
+            return false;
+        }
+        let Some(snapshot) = self.deferred.take() else {
             return false;
         };
         let withholds = match snapshot {

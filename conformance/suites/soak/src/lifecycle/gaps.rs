@@ -51,6 +51,18 @@ impl<T: Target> Scenario<T> {
             // The fix looks like a delete of the key, so only the replay writes the remaining row.
             return self.replay(false).await;
         }
+        let traits = self.target.traits();
+        if traits.is_keyed && traits.sends_events && !traits.sends_current_rows {
+            let is_kept = self
+                .sink
+                .dead_letters()?
+                .contains(&duplicate.without_extra());
+            ensure!(is_kept, "a row that was never sent has no dead letter");
+            self.unlock_dead_letters().await?;
+            self.command("dlq discard --category key-violation --yes")
+                .await?;
+            return self.resume_after_unlock().await;
+        }
         let mut wait = Wait::new("the end of a key violation").within(self.options.timeout);
         while self.sink.violated_keys()?.contains(&duplicate.key) {
             wait.pending(()).await?;

@@ -125,10 +125,8 @@ impl KeyWatch {
         let head = [buffer.format(self.duplicates.time), "f", change];
         let head = head.map(|field| Some(field.as_bytes()));
         // The closure shortens the lifetime of the values to that of `head`.
-        OwnedRow::new(
-            head.into_iter()
-                .chain(data.map(|value| value.map(|bytes| &bytes[..]))),
-        )
+        let data = data.map(|value| -> Option<&[u8]> { value });
+        OwnedRow::new(head.into_iter().chain(data))
     }
 
     /// Converts a row that a lookup has found into a row of the view's stream, whose columns have

@@ -66,14 +66,15 @@ impl Site {
     }
 }
 
-/// Each step lists its plain events, those with previous rows, and the number of dead letters.
+/// Each step lists its plain events, those with previous rows, and the number of dead letters of
+/// each. A sink with previous rows has one for each duplicated key, besides those of its withheld rows.
 async fn duplicates_come_and_go(site: Site, settings: &str) {
     site.configure_webhook(&["version = 2", settings]);
-    let expect = async |host: &mut Host, plain: &str, paired: &str, letters: usize| {
-        let events = if settings.contains(PAIRED) {
-            paired
+    let expect = async |host: &mut Host, plain: &str, paired: &str, letters: [usize; 2]| {
+        let (events, letters) = if settings.contains(PAIRED) {
+            (paired, letters[1])
         } else {
-            plain
+            (plain, letters[0])
         };
         assert_eq!(
             site.outcome(host).await,
@@ -89,32 +90,38 @@ async fn duplicates_come_and_go(site: Site, settings: &str) {
         &mut host,
         "1:>a 2:>b 3:>c 4:>d",
         "1:>a 2:>b 3:>c 4:>d 5:>e",
-        1,
+        [1, 1],
     )
     .await;
     site.insert_rows("(1, 'new'), (2, 'B'), (3, 'x'), (4, 'y')")
         .await;
-    expect(&mut host, "", "2:b>B", 5).await;
+    expect(&mut host, "", "2:b>B", [5, 8]).await;
     site.delete_rows("v = 'a' OR k = 5").await;
-    expect(&mut host, "1:>new 5:>deleted", "1:a>new 5:e>deleted", 3).await;
+    expect(
+        &mut host,
+        "1:>new 5:>deleted",
+        "1:a>new 5:e>deleted",
+        [4, 5],
+    )
+    .await;
 
     // One duplicate ends in a gap, and two outlast it.
     host.kill_9().unwrap();
     site.delete_rows("v = 'c'").await;
     site.world.lose_history(ORDERS).await.unwrap();
     let mut host = site.start("run");
-    expect(&mut host, "3:>x", "3:c>x", 2).await;
+    expect(&mut host, "3:>x", "3:c>x", [3, 4]).await;
 
     site.command("resnapshot --yes", 0).await;
     host.until("an event", async |_| !site.receiver.received().is_empty())
         .await;
-    expect(&mut host, "1:>new 3:>x", "1:>new 2:>B 3:>x 4:>d", 2).await;
+    expect(&mut host, "1:>new 3:>x", "1:>new 2:>B 3:>x 4:>d", [3, 4]).await;
 
     // The new view has a proved key, so nothing watches it.
     site.recreate("AS SELECT k, max(v) AS v FROM data.blue WHERE k <> 2 GROUP BY k")
         .await;
     host.until_logged_times("resynced", 2).await;
-    expect(&mut host, "2:>deleted 4:>y", "2:B>deleted 4:d>y", 0).await;
+    expect(&mut host, "2:>deleted 4:>y", "2:B>deleted 4:d>y", [2, 1]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -149,7 +156,7 @@ async fn streamed_snapshots_and_a_dead_letter_table_handle_duplicates_too() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long-running"]
-async fn a_sink_resumes_in_version_2_and_a_replay_waits_for_a_unique_key() {
+async fn a_sink_resumes_in_version_2_and_a_replay_sends_the_withheld_row() {
     for (settings, in_version_1, letters, update) in [
         ("", "1:>deleted 1:>new", 0, "2:>z"),
         ("source.key_check = 'watch'", "1:>deleted 1:>new", 1, "2:>z"),
@@ -172,14 +179,17 @@ async fn a_sink_resumes_in_version_2_and_a_replay_waits_for_a_unique_key() {
         site.configure_webhook(&["version = 2", settings]);
         site.insert_rows("(2, 'z')").await;
         let mut host = site.start("run");
-        assert_eq!(site.outcome(&mut host).await, (String::new(), letters + 1));
-        host.kill_9().unwrap();
-        let output = site.command("dlq replay --all --yes", 1).await;
-        assert!(
-            output.contains("1 dead letter kept: several rows"),
-            "{output}"
+        // With previous rows, the key has a dead letter too, which waits until the key is unique.
+        let of_key = usize::from(settings == PAIRED);
+        assert_eq!(
+            site.outcome(&mut host).await,
+            (String::new(), letters + of_key + 1)
         );
-        assert_eq!(site.receiver.take_received().len(), letters);
+        host.kill_9().unwrap();
+        let output = site.command("dlq replay --all --yes", of_key as i32).await;
+        let kept = output.matches("1 dead letter kept: several rows").count();
+        assert_eq!(kept, of_key, "{output}");
+        assert_eq!(site.receiver.take_received().len(), letters + 1);
 
         site.delete_rows("v = 'b'").await;
         let mut host = site.start("run");
