@@ -207,10 +207,11 @@ async fn a_resync_does_not_retract_the_second_row_that_version_1_has_sent() {
     drop(site.receiver.take_received());
     site.configure_webhook(&["version = 2", PAIRED]);
     site.delete_rows("v = 'c'").await;
-    for events in ["1:new>a 3:c>x", ""] {
+    // The second resync withholds the row `new`, which the ledger no longer shows at the receiver.
+    for (events, letters) in [("1:new>a 3:c>x", 2), ("", 3)] {
         site.world.lose_history(ORDERS).await.unwrap();
         let mut host = site.start("run");
-        assert_eq!(site.outcome(&mut host).await, (events.into(), 2));
+        assert_eq!(site.outcome(&mut host).await, (events.into(), letters));
         terminate(host).await;
     }
 }

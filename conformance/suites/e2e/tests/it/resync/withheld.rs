@@ -190,14 +190,22 @@ async fn snapshots_and_resyncs_keep_only_the_rows_that_were_never_sent() {
 #[ignore = "long-running"]
 async fn a_reload_between_runs_leaves_no_dead_letter() {
     for format in FORMATS {
-        let site = Site::with_webhook(&[format]).await;
-        site.recreate("AS SELECT k, v FROM data.blue UNION ALL SELECT k, v FROM data.green")
+        let site = Site::new().await;
+        site.sql(&[
+            "CREATE TABLE data.loads (k int NOT NULL, v text NOT NULL, load int)",
+            "INSERT INTO data.loads VALUES (1, 'same', 1), (2, 'old', 1), (3, 'gone', 1)",
+        ])
+        .await;
+        site.recreate("AS SELECT k, v FROM data.loads").await;
+        site.configure_webhook(&[VERSION, format]);
+        site.command("run --once", 0).await;
+        site.sql(&["INSERT INTO data.loads VALUES (1, 'same', 2), (2, 'reloaded', 2)"])
             .await;
         for _ in 0..2 {
             site.resync_once().await;
+            assert_eq!(site.kept_values("").await, ["reloaded"]);
         }
-        assert_eq!(site.kept_values("").await, ["green"]);
-        site.delete_rows("true").await;
+        site.sql(&["DELETE FROM data.loads WHERE load = 1"]).await;
         site.resync_once().await;
         assert!(site.json_of("dlq list --json").await.is_empty());
     }
@@ -251,9 +259,9 @@ async fn reload(settings: &[&str], keys: usize) {
     terminate(host).await;
     let received = site.receiver.take_received();
     let count = |body: &[u8]| {
-        String::from_utf8_lossy(body)
-            .matches(r#""v":"reloaded""#)
-            .count()
+        let rows = str::from_utf8(body).unwrap().split(r#""row":{"#).skip(1);
+        let rows = rows.filter_map(|rest| rest.split('}').next());
+        rows.filter(|row| row.contains("reloaded")).count()
     };
     let sent: usize = received.iter().map(|request| count(&request.body)).sum();
     assert_eq!(sent, keys);
