@@ -41,7 +41,8 @@ pub(crate) use writer::WorkerDeadLetters;
 
 /// What is wrong with `dead_letter.path` if a sink has no store for dead letters.
 pub(crate) const NO_STORE: &str = "is not set, and the default file cannot be written, so a row \
-    that is not delivered stops the sink; set it to a writable file, or set dead_letter.store";
+    that is not delivered stops the sink; set dead_letter.path to a writable file, or set \
+    dead_letter.store";
 
 /// Returns the path of the sink's dead-letter file, or an error if it has none.
 pub fn configured_path(config: &Config) -> Result<PathBuf, Failure> {

@@ -18,26 +18,20 @@ use crate::ledger::Ledger;
 /// Follows the writes of one worker.
 #[derive(Default)]
 pub(crate) struct WithheldRows {
-    /// Whether the dead letters reflect every commit before the current write.
-    was_current: bool,
-    /// Whether they reflect the current write too. After an error, that write may have committed.
-    is_current: bool,
+    /// The last checkpoint whose deliveries are all reflected in the dead letters.
+    cleared_until: Option<String>,
 }
 
 impl WithheldRows {
     /// Begins a write. A snapshot withholds every row of a duplicated key, including the one that the
     /// receiver got before. Only the ledger knows that row, and only until it records the snapshot.
     pub(crate) async fn before_write(
-        &mut self,
         ledger: Option<&mut Ledger>,
         write: &Write,
         prepare: &Prepare,
     ) {
-        self.was_current = std::mem::take(&mut self.is_current);
-        let views = &write.info.snapshot_of;
-        if !views.is_empty() {
-            succeeded(clear_recorded(ledger, views, write, prepare).await);
-        }
+        let cleared = clear_recorded(ledger, &write.info.snapshot_of, write, prepare).await;
+        succeeded(cleared);
     }
 
     /// Ends a write that has committed.
@@ -47,18 +41,20 @@ impl WithheldRows {
         write: &Write,
         prepare: &Prepare,
     ) {
-        // A write that only claims the sink has no frontier.
-        if write.info.upper <= write.info.lower {
-            self.is_current = self.was_current;
-            return;
-        }
-        let views = if self.was_current {
+        let is_continuous = self.cleared_until.is_some() && self.cleared_until == write.expected;
+        let views = if is_continuous {
             write.info.snapshot_of.clone()
-        } else {
+        } else if write.info.lower < write.info.upper {
             (0..write.views.len() as u32).collect()
+        } else {
+            // The write has only claimed the sink, so the next one consults the ledger.
+            return;
         };
-        self.is_current = succeeded(clear_written(write, prepare))
-            && succeeded(clear_recorded(ledger, &views, write, prepare).await);
+        if succeeded(clear_written(write, prepare))
+            && succeeded(clear_recorded(ledger, &views, write, prepare).await)
+        {
+            self.cleared_until = Some(write.next.clone());
+        }
     }
 }
 

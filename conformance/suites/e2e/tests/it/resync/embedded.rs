@@ -65,7 +65,7 @@ async fn a_sink_without_a_writable_state_directory_stops_at_a_row_that_it_would_
     let ended = run("run --once").await;
     assert_ne!(ended.code, Some(0), "{}", ended.output);
     assert!(
-        ended.output.contains("set it to a writable file"),
+        ended.output.contains("set dead_letter.path"),
         "{}",
         ended.output
     );

@@ -76,7 +76,7 @@ async fn it_rebuilds_a_ledger_and_reports_the_dead_letters_of_earlier_runs() {
     site.sql(&["INSERT INTO data.blue VALUES (1, 'twice')"])
         .await;
     let output = site.command(ONCE, 0).await;
-    assert!(output.contains("1 in this run, and 1 stored"), "{output}");
+    assert!(output.contains("2 in this run, and 2 stored"), "{output}");
     fs::remove_file(site.file("ledger")).unwrap();
     let output = site.command(ONCE, 0).await;
     assert!(output.contains("is missing or corrupt"), "{output}");
