@@ -32,6 +32,7 @@ fn written() -> String {
             chunk: &chunk,
             row,
             is_snapshot: row == 0,
+            is_event: false,
             category: "too-long",
             message: "the text is too long",
         };
@@ -70,6 +71,7 @@ fn a_tombstone_clears_only_the_key_violations_that_have_ended() {
             chunk: &chunk,
             row: 0,
             is_snapshot: false,
+            is_event: false,
             category,
             message: "",
         };
@@ -120,13 +122,14 @@ fn a_rejection_and_a_key_violation_at_the_same_position_are_both_kept() {
     let view = view(TYPES);
     let mut chunk = Chunk::new(0, view.columns.iter().map(|c| &c.ty));
     let decoder = decoder_for(TYPES, Envelope::Upsert);
-    decoder.decode(&change(10, 1, "a"), &mut chunk).unwrap();
+    decoder.decode(&deletion(10, 1), &mut chunk).unwrap();
     let [violation, rejection] = [KEY_VIOLATION, "too-long"].map(|category| {
         let refused = Refused {
             view: &view,
             chunk: &chunk,
             row: 0,
             is_snapshot: false,
+            is_event: false,
             category,
             message: "",
         };
@@ -309,5 +312,47 @@ proptest! {
         prop_assert_eq!(letters.entries.len(), whole);
         let is_cut = !cut.is_empty() && !cut.ends_with('\n') && !is_whole;
         prop_assert_eq!(letters.fragment.is_some(), is_cut);
+    }
+}
+
+#[test]
+fn a_withheld_row_stays_until_a_later_put_of_the_same_values() {
+    let view = view(TYPES);
+    let put = |time, value| {
+        let mut chunk = Chunk::new(0, view.columns.iter().map(|c| &c.ty));
+        let decoder = decoder_for(TYPES, Envelope::Upsert);
+        decoder.decode(&change(time, 1, value), &mut chunk).unwrap();
+        chunk
+    };
+    let mut file = Vec::new();
+    for (time, value) in [(10, "b"), (11, "c"), (14, "b")] {
+        let refused = Refused {
+            view: &view,
+            chunk: &put(time, value),
+            row: 0,
+            is_snapshot: false,
+            is_event: true,
+            category: KEY_VIOLATION,
+            message: WITHHELD,
+        };
+        file.push(refused.line("s"));
+    }
+    let resolved = ResolvedViolations::before_snapshot("s", &view, 20);
+    assert!(file.iter().all(|line| resolved.select(line).is_none()));
+    for (time, value, expected) in [
+        (12, "a", &[11, 14][..]),
+        (13, "b", &[11, 14]),
+        (15, "b", &[11]),
+        (16, "c", &[]),
+    ] {
+        let mut index = index::Index::default();
+        for line in &file {
+            index.add(&index::parse(line).unwrap());
+        }
+        assert!(index.has_withheld_rows() && !index.has_duplicated_keys());
+        file.extend(index.tombstones("s", &view, &put(time, value)));
+        let letters = Letters::parse(str::from_utf8(&file.concat()).unwrap()).unwrap();
+        let times = letters.entries.iter().map(|entry| entry.change.time);
+        assert_eq!(Vec::from_iter(times), expected);
     }
 }
