@@ -42,6 +42,9 @@ struct Arguments {
     /// With --enumerate: print every failing case, for example to compare two commits.
     #[arg(long, requires = "enumerate")]
     failures: bool,
+    /// With --enumerate CHANGES: take only the scenarios whose names contain this text.
+    #[arg(long, value_name = "TEXT", requires = "enumerate")]
+    matching: Option<String>,
     /// Repeat one case of the enumeration, and show its requests.
     #[arg(long, value_name = "NAME", exclusive = true)]
     case: Option<String>,
@@ -80,7 +83,11 @@ fn main() -> ExitCode {
     let step = arguments.step;
     let enumeration = match (&arguments.case, arguments.enumerate) {
         (Some(name), _) => Some(Enumeration::Case(name.clone())),
-        (_, Some(Some(changes))) => Some(Enumeration::Bounded { changes, step }),
+        (_, Some(Some(changes))) => Some(Enumeration::Bounded {
+            changes,
+            step,
+            matching: arguments.matching.clone().unwrap_or_default(),
+        }),
         (_, quick) => quick.map(|_| Enumeration::Quick),
     };
     if let Some(enumeration) = enumeration {

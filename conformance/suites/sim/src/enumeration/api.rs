@@ -22,6 +22,15 @@ pub(super) enum Refusal {
     Foreign,
 }
 
+/// The lock with which a target that merges records delays the delete of a key.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Lock {
+    Held,
+    /// A delete has met the lock, and the next put releases it.
+    Contended,
+    Released,
+}
+
 /// A target that takes one change in each request.
 #[derive(Clone)]
 pub(super) struct Api {
@@ -30,14 +39,21 @@ pub(super) struct Api {
     pub(super) records: Rows,
     /// The time of the newest event of each key.
     newest: [u64; KEYS],
+    locks: [Lock; KEYS],
     /// Whether the operator has fixed the cause for which [`Value::Bad`] is refused.
     pub(super) accepts_bad: bool,
 }
 
 impl Api {
     pub(super) fn new(scenario: Arc<Scenario>) -> Self {
+        let lock = if scenario.shape.merges_records() {
+            Lock::Held
+        } else {
+            Lock::Released
+        };
         Self {
             scenario,
+            locks: [lock; KEYS],
             records: Rows::default(),
             newest: [0; KEYS],
             accepts_bad: false,
@@ -55,7 +71,8 @@ impl Api {
             }
             Some(Value::ChildOf(parent)) => self.records[parent].is_none(),
             None => {
-                self.records[key].is_some() && self.records.contains(&Some(Value::ChildOf(key)))
+                let has_child = self.records.contains(&Some(Value::ChildOf(key)));
+                self.records[key].is_some() && (has_child || self.locks[key] != Lock::Released)
             }
         };
         conflicts.then_some(Refusal::Conflict)
@@ -63,11 +80,29 @@ impl Api {
 
     /// Applies a change, unless it is refused. Nothing protects another writer's record from a delete.
     pub(super) fn apply(&mut self, Change { key, value, time }: Change) -> Option<Refusal> {
-        let (refusal, shape) = (self.refusal(key, value), self.scenario.shape);
-        if refusal.is_none() && (shape != Shape::Events || time >= self.newest[key]) {
-            (self.records[shape.record_of(key)], self.newest[key]) = (value, time);
+        let refusal = self.refusal(key, value);
+        let shape = self.scenario.shape;
+        if refusal.is_some() {
+            if value.is_none() && self.locks[key] == Lock::Held {
+                self.locks[key] = Lock::Contended;
+            }
+            return refusal;
         }
-        refusal
+        if shape.sends_events() && time < self.newest[key] {
+            return None;
+        }
+        let earlier = std::mem::replace(&mut self.records[shape.record_of(key)], value);
+        self.newest[key] = time;
+        let may_be_merged = shape.merges_records() && matches!(earlier, Some(Value::Valid(_)));
+        for other in 0..KEYS {
+            if may_be_merged && self.records[other] == earlier {
+                self.records[other] = value;
+            }
+            if value.is_some() && self.locks[other] == Lock::Contended {
+                self.locks[other] = Lock::Released;
+            }
+        }
+        None
     }
 
     /// Whether the target agrees with `view` about `key`.

@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use super::deployment::{Deployment, End};
 use super::process::{Log, Request, Stop};
-use super::promises::{Oracle, Violation};
-use super::scenario::{KEYS, Key, Rows, Scenario, Shape, Value};
+use super::promises::{Oracle, Replay, Violation};
+use super::scenario::{KEYS, Key, Rows, Scenario, Value};
 
 /// How often an operator starts a process that keeps failing. Each key can have had its turn by then.
 const ATTEMPTS: usize = KEYS + 2;
@@ -63,6 +63,8 @@ pub(super) struct Case {
     lost: Vec<Key>,
     /// Whether the last worker has not caught up.
     pub(super) is_behind: bool,
+    /// Whether a replay has left work for the next worker.
+    awaits_worker: bool,
     /// The number of requests in the last process.
     pub(super) requests: u64,
     /// The promises that were broken so far, each with the kind of process that broke it.
@@ -80,6 +82,7 @@ impl Case {
             oracle: Oracle::new(scenario.clone()),
             lost: Vec::new(),
             is_behind: true,
+            awaits_worker: false,
             requests: 0,
             violations: BTreeSet::new(),
             processes: 0,
@@ -110,7 +113,7 @@ impl Case {
         let has_bad = letters
             .iter()
             .any(|letter| letter.value == Some(Value::Bad));
-        let can_verify = scenario.shape != Shape::Events;
+        let can_verify = !scenario.shape.sends_events();
         let commands = [
             (Step::Replay, !letters.is_empty()),
             (Step::FixAndReplay, has_bad),
@@ -147,7 +150,18 @@ impl Case {
             }
             Step::Replay | Step::FixAndReplay => {
                 self.deployment.environment.api.accepts_bad |= step == Step::FixAndReplay;
+                let replay = if self.is_behind {
+                    Replay::DuringBatch
+                } else {
+                    Replay::AtRest
+                };
+                self.oracle.begin_replay(&self.deployment.letters(), replay);
                 let (end, log) = self.deployment.replay(stop);
+                // A replay has only its own rows, so a worker repeats the puts that its deletes overtake.
+                let is_late_delete = |request: &Request| {
+                    request.change.value.is_none() && self.oracle.awaits_delete(request.change.key)
+                };
+                self.awaits_worker |= log.requests.iter().any(is_late_delete);
                 self.judge(REPLAY, &end, &log, self.committed_rows());
                 if end == End::Stopped {
                     self.oracle.excuse_conflicts(&log.requests);
@@ -223,7 +237,7 @@ impl Case {
     fn start_rejecting(&mut self) {
         self.deployment.environment.rejects = true;
         // The host cannot know whether a new component writes the same records.
-        let has_new_component = self.deployment.scenario.shape != Shape::Events;
+        let has_new_component = !self.deployment.scenario.shape.sends_events();
         self.oracle.forget(|_| has_new_component);
     }
 
@@ -231,6 +245,7 @@ impl Case {
         let letters = matches!(stop, Some(Stop::Quota(_))).then(|| self.deployment.letters());
         let (end, log) = self.deployment.run(stop);
         self.is_behind = end != End::Finished;
+        self.awaits_worker = false;
         let attempt = self.judge(WORKER, &end, &log, self.oracle.view());
         if let Some(letters) = letters.filter(|_| end == End::Stopped) {
             let api = &self.deployment.environment.api;
@@ -246,8 +261,20 @@ impl Case {
         let (end, log) = self.deployment.repair(&self.lost, stop);
         if end == End::Finished {
             self.lost.clear();
+            self.compare();
         }
         self.judge(REPAIR, &end, &log, self.committed_rows())
+    }
+
+    /// Closes the dead letters of the keys that are right, as the comparison after a repair does.
+    fn compare(&mut self) {
+        let rows = self.committed_rows();
+        let frontier = self.deployment.frontier().unwrap_or(0);
+        let environment = &mut self.deployment.environment;
+        for key in (0..KEYS).filter(|key| environment.api.is_right(&rows, *key)) {
+            environment.deliveries.close(key, frontier);
+        }
+        environment.deliveries.store(false);
     }
 
     /// Checks a process that was to bring the target to the rows `goal`.
@@ -270,12 +297,14 @@ impl Case {
         });
         let api = &self.deployment.environment.api;
         let attempt = match end {
-            End::Finished if self.is_behind => Attempt::Finished,
+            End::Finished if self.is_behind || self.awaits_worker => Attempt::Finished,
             End::Finished => {
                 // A wrong state outlasts the process that has caused it.
                 let is_new =
                     |found: &Violation| self.violations.iter().all(|(old, _)| old != found);
-                let found = self.oracle.check_at_rest(api, &letters, &self.lost);
+                let found =
+                    self.oracle
+                        .check_at_rest(api, &self.deployment.open_letters(), &self.lost);
                 violations.extend(found.into_iter().filter(is_new));
                 Attempt::Finished
             }

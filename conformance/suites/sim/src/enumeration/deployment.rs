@@ -14,7 +14,7 @@ use mz_sink_protocol::checkpoint::Checkpoint;
 use mz_sink_protocol::dead_letter::{Entry, Letters};
 use mz_sink_protocol::evolution::{OnSchemaChange, SchemaPolicy};
 use mz_sink_protocol::other_rows::OtherRows;
-use mz_sink_protocol::recovery::{Resync, Settings, SinkSpec};
+use mz_sink_protocol::recovery::{Keyword, Resync, Settings, SinkSpec};
 use mz_sink_protocol::session::{Outcome, SessionConfig, SessionError};
 use mz_sink_protocol::types::{Envelope, Guarantee};
 use mz_sink_replay::read::ReplayOptions;
@@ -22,8 +22,9 @@ use serde_json::json;
 use tokio::sync::watch;
 
 use super::api::{Api, Change};
+use super::letters::{Deliveries, change_of};
 use super::process::{Environment, Log, Process, SINK_ID, Stop};
-use super::scenario::{KEYS, Key, Rows, Scenario, Shape, Value, changed_keys};
+use super::scenario::{Key, Rows, Scenario, Shape, changed_keys};
 use crate::livelock::livelock;
 use crate::run::paused_runtime;
 use crate::sink_state::ModelState;
@@ -78,6 +79,7 @@ impl Deployment {
                 api: Api::new(scenario.clone()),
                 checkpoint: None,
                 letters: String::new(),
+                deliveries: Deliveries::default(),
                 rejects: scenario.rejects,
             },
             retains_history: scenario.retains_history,
@@ -126,19 +128,18 @@ impl Deployment {
 
     /// Returns the change of each dead letter that `dlq list` would show.
     pub(super) fn letters(&self) -> Vec<Change> {
-        let change = |entry: &Entry| {
-            let text = |name| entry.text.as_ref()?.get(name)?.as_deref();
-            Some(Change {
-                key: text("id")?.parse().ok().filter(|key| *key < KEYS)?,
-                value: text("value").and_then(Value::parse),
-                time: entry.change.time,
-            })
-        };
         self.letter_file()
             .entries
             .iter()
-            .filter_map(change)
+            .filter_map(change_of)
             .collect()
+    }
+
+    /// Returns the change of each dead letter that no reported delivery has closed.
+    pub(super) fn open_letters(&self) -> Vec<Change> {
+        let mut entries = self.letter_file().entries;
+        entries.retain(|letter| self.environment.deliveries.is_open(letter));
+        entries.iter().filter_map(change_of).collect()
     }
 
     /// An unreadable file has no dead letters, so that the checks miss them.
@@ -163,6 +164,7 @@ impl Deployment {
         });
         let services = Services {
             ledger: Some(ledger),
+            open_letters: Some(Arc::new(process.clone())),
             is_once: true,
             ..Services::default()
         };
@@ -251,7 +253,7 @@ impl Deployment {
         let process = Process::new(self.scenario.clone(), self.environment.clone(), stop);
         let (sink, store) = (process.clone(), process.clone());
         let (shape, rejects) = (self.scenario.shape, self.environment.rejects);
-        let is_leased = shape != Shape::Events;
+        let is_leased = !shape.sends_events();
         let (mut sink, guarantee, mut schema) = if is_leased {
             let sink = Checkpointed::leased(sink, store, LeaseTerms::default());
             (sink, Guarantee::Convergent, leased_policy(shape))
@@ -275,10 +277,9 @@ impl Deployment {
             netted: is_leased,
             ..SessionConfig::new(SINK_ID.into(), digest, views, Envelope::Upsert)
         };
-        let (spec, ledger) = (
-            SinkSpec::resolve(settings, guarantee, Vec::new()),
-            self.ledger.clone(),
-        );
+        let keyword = (shape == Shape::TrackedEvents).then_some(Keyword::TracksProgress);
+        let spec = SinkSpec::resolve(settings, guarantee, Vec::from_iter(keyword));
+        let ledger = self.ledger.clone();
         sink.state = Some(Arc::new(ModelState {
             sink_id: SINK_ID.into(),
             spec: spec.clone(),
@@ -310,6 +311,7 @@ impl Deployment {
         });
         let log;
         (self.environment, log) = process.lock().clone();
+        self.environment.deliveries = self.environment.deliveries.reopened();
         (end, log)
     }
 }
@@ -317,7 +319,7 @@ impl Deployment {
 fn leased_policy(shape: Shape) -> SchemaPolicy {
     let mut policy = SchemaPolicy::following();
     policy.settings.bind_to_target(Default::default());
-    policy.other_rows = (shape == Shape::Shared).then_some(OtherRows::Keep);
+    policy.other_rows = shape.is_shared().then_some(OtherRows::Keep);
     policy
 }
 

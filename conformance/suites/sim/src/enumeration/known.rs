@@ -2,10 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+/// The number of cases to which a cause's limit refers. A smaller run has the limit of that many.
+const LIMIT_CASES: u64 = 100_000;
+
 /// A reason for which cases fail.
 struct Cause<'a> {
     name: &'a str,
     patterns: Vec<&'a str>,
+    /// The most failures in [`LIMIT_CASES`] cases, besides the listed ones.
+    limit: u64,
     /// The failures of the quick slice.
     failures: BTreeSet<&'a str>,
 }
@@ -37,9 +42,14 @@ impl<'a> KnownFailures<'a> {
                 (Some(("cause", name)), _) => causes.push(Cause {
                     name,
                     patterns: Vec::new(),
+                    limit: 0,
                     failures: BTreeSet::new(),
                 }),
                 (Some(("match", pattern)), Some(cause)) => cause.patterns.push(pattern),
+                (Some(("limit", limit)), Some(cause)) => {
+                    let invalid = |_| format!("the known failures have an invalid limit: {line}");
+                    cause.limit = limit.parse().map_err(invalid)?;
+                }
                 (Some(("case", failure)), Some(cause)) => drop(cause.failures.insert(failure)),
                 _ => return Err(format!("the known failures have an invalid line: {line}")),
             }
@@ -63,6 +73,22 @@ impl<'a> KnownFailures<'a> {
             *counts.entry(cause.name.into()).or_default() += 1;
         }
         counts
+    }
+
+    /// Returns a line for each cause whose count in a run of this many `cases` exceeds its limit.
+    pub(super) fn excesses(&self, counts: &BTreeMap<String, u64>, cases: u64) -> Vec<String> {
+        let excess = |cause: &Cause<'_>| {
+            let count = *counts.get(cause.name)?;
+            let unlisted = cause.limit * cases.max(LIMIT_CASES) / LIMIT_CASES;
+            let limit = unlisted + cause.failures.len() as u64;
+            (count > limit).then(|| {
+                format!(
+                    "{count} failures exceed the limit of {limit}: cause {}",
+                    cause.name
+                )
+            })
+        };
+        self.0.iter().filter_map(excess).collect()
     }
 
     /// Returns a line for each difference from a run that has included the listed cases. If `is_exact`,
@@ -121,6 +147,17 @@ mod tests {
         assert_eq!(
             compare("cause slow\nmatch starved\n", &[], false),
             ["stale, because it has no case: cause slow"]
+        );
+    }
+
+    #[test]
+    fn the_limit_of_a_cause_grows_with_the_run() {
+        let known = KnownFailures::parse("cause slow\nlimit 10\ncase a => starved\n").unwrap();
+        let excesses = |count, cases| known.excesses(&[("slow".into(), count)].into(), cases);
+        assert!(excesses(11, 500).is_empty() && excesses(21, 200_000).is_empty());
+        assert_eq!(
+            excesses(22, 200_000),
+            ["22 failures exceed the limit of 21: cause slow"]
         );
     }
 

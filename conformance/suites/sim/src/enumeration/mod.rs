@@ -14,6 +14,7 @@ mod api;
 mod case;
 mod deployment;
 mod known;
+mod letters;
 mod process;
 mod promises;
 mod scenario;
@@ -39,6 +40,9 @@ const QUICK_SCENARIOS: u64 = 400;
 /// The quick slice has one in this many of the stops and quotas of its scenarios.
 const QUICK_BRANCHES: u64 = 8;
 
+/// How many times more often a scenario is sampled if its target merges records, because few do.
+const MERGING_WEIGHT: u64 = 20;
+
 /// The cases to run.
 #[derive(Clone, Debug)]
 pub enum Enumeration {
@@ -50,6 +54,8 @@ pub enum Enumeration {
         changes: usize,
         /// Takes one in this many scenarios.
         step: NonZero<usize>,
+        /// Takes only the scenarios whose names contain this text.
+        matching: String,
     },
     /// The case with this name, whose requests are traced.
     Case(String),
@@ -82,6 +88,8 @@ struct Selection<'a> {
     scenarios: u64,
     /// The sampling interval for the stops and quotas of a sampled scenario.
     branches: u64,
+    /// The text in the name of every sampled scenario.
+    matching: &'a str,
     /// Cases that run in any event, each followed by a space and any text.
     named: BTreeSet<&'a str>,
     is_traced: bool,
@@ -96,7 +104,15 @@ impl Selection<'_> {
 
     /// Returns the scenarios to walk, each with whether it is sampled.
     fn scenarios(&self) -> impl Iterator<Item = (Scenario, bool)> {
-        let is_chosen = |scenario: &Scenario| is_sampled(&scenario.to_string(), self.scenarios);
+        let is_chosen = |scenario: &Scenario| {
+            let name = scenario.to_string();
+            let weight = if scenario.shape.merges_records() {
+                MERGING_WEIGHT
+            } else {
+                1
+            };
+            name.contains(self.matching) && is_sampled(&name, self.scenarios.div_ceil(weight))
+        };
         let sampled = Scenario::all(self.changes).filter(is_chosen);
         let mut named = Vec::from_iter(self.named.iter().filter_map(|name| Scenario::parse(name)));
         named.dedup();
@@ -118,21 +134,31 @@ impl Enumeration {
     /// When the list of known failures is malformed, or no case has the given name.
     pub fn run(&self, threads: usize) -> Result<Summary, String> {
         let known = KnownFailures::parse(KNOWN_FAILURES)?;
-        let (changes, scenarios, branches) = match self {
-            Self::Quick => (QUICK_CHANGES, QUICK_SCENARIOS, QUICK_BRANCHES),
-            Self::Bounded { changes, step } => (*changes, step.get() as u64, 1),
+        let (changes, scenarios, branches, matching) = match self {
+            Self::Quick => (QUICK_CHANGES, QUICK_SCENARIOS, QUICK_BRANCHES, ""),
+            Self::Bounded {
+                changes,
+                step,
+                matching,
+            } => (*changes, step.get() as u64, 1, &**matching),
             Self::Case(name) => return trace(name),
         };
         let selection = Selection {
             changes,
             scenarios,
             branches,
+            matching,
             named: known.listed().collect(),
             is_traced: false,
         };
         let mut summary = walk(&selection, threads);
         summary.causes = known.count(&summary.failures);
         summary.differences = known.compare(&summary.failures, matches!(self, Self::Quick));
+        // The limits describe the mix of all targets.
+        if matching.is_empty() {
+            let excesses = known.excesses(&summary.causes, summary.cases);
+            summary.differences.extend(excesses);
+        }
         Ok(summary)
     }
 }
@@ -143,6 +169,7 @@ fn trace(name: &str) -> Result<Summary, String> {
         changes: 0,
         scenarios: 1,
         branches: 1,
+        matching: "",
         named: [line.as_str()].into(),
         is_traced: true,
     };

@@ -1,26 +1,30 @@
 //! What a worker or a command is connected to: Materialize, the sink and the host's stores.
 
 use std::fmt;
-use std::future::{pending, poll_fn};
+use std::future::{pending, poll_fn, ready};
 use std::io;
+use std::ops::Range;
+use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use materialize_model::cursor::Block;
 use materialize_model::errors::server_error;
 use mz_sink_driver::{
-    BlockEnd, CheckpointStore, DeadLetters, Hooks, Page, ReadBack, Sink, Source, Traffic,
+    BlockEnd, CheckpointStore, DeadLetters, Hooks, OpenLetters, Page, ReadBack, Sink, Source,
+    Traffic,
 };
-use mz_sink_protocol::batch::{Access, BatchRows, Failure, PullError, SinkError};
+use mz_sink_protocol::batch::{Access, BatchInfo, BatchRows, Failure, PullError, SinkError};
 use mz_sink_protocol::catalog::Table;
 use mz_sink_protocol::chunk::Chunk;
-use mz_sink_protocol::dead_letter::Refused;
+use mz_sink_protocol::dead_letter::{Entry, Refused};
 use mz_sink_protocol::server_error::ServerError;
 use mz_sink_protocol::types::{Op, View};
 use tokio::sync::Notify;
 
 use super::api::{Api, Change, Refusal};
-use super::scenario::{Key, Rows, Scenario, Shape, Value};
+use super::letters::Deliveries;
+use super::scenario::{KEYS, Key, Rows, Scenario, Shape, Value};
 use crate::dice::Dice;
 use crate::sink::decoded;
 use crate::world::{Session, World};
@@ -47,6 +51,8 @@ pub(super) struct Environment {
     pub(super) checkpoint: Option<String>,
     /// The contents of the dead-letter file.
     pub(super) letters: String,
+    /// The stored deliveries, which close dead letters.
+    pub(super) deliveries: Deliveries,
     /// Whether the sink rejects the rows that the target refuses.
     pub(super) rejects: bool,
 }
@@ -85,6 +91,7 @@ pub(super) struct Log {
 ///
 /// The sink behaves like the short forms of the SDKs, with one request for each row: it reports
 /// nothing about a group of rows, not even rejections, unless the whole group has got its responses.
+/// A sink that tracks its progress reports each row after its response.
 #[derive(Clone)]
 pub(super) struct Process {
     scenario: Arc<Scenario>,
@@ -161,9 +168,9 @@ impl Process {
 
     async fn clear(&self, views: &[u32], generation: u64) -> Result<(), SinkError> {
         match self.scenario.shape {
-            Shape::Events => Ok(()),
+            Shape::Events | Shape::TrackedEvents => Ok(()),
             Shape::NoClear if generation <= 1 => Ok(()),
-            Shape::NoClear | Shape::Shared => {
+            Shape::NoClear | Shape::Shared | Shape::SharedMerging => {
                 Err(SinkError::Permanent(self.fail("snapshot-needs-clear")))
             }
             _ => {
@@ -178,10 +185,15 @@ impl Process {
         }
     }
 
-    /// Sends the rows of one chunk, and returns the index and the category of each that the sink rejects.
-    async fn send(&self, chunk: &Chunk) -> Result<Vec<(usize, &'static str)>, SinkError> {
-        let mut order = Vec::from_iter(0..chunk.rows());
-        if self.scenario.shape != Shape::Events {
+    /// Sends a `group` of a chunk's rows, and returns the index and the category of each that the sink
+    /// rejects.
+    async fn send(
+        &self,
+        chunk: &Chunk,
+        group: Range<usize>,
+    ) -> Result<Vec<(usize, &'static str)>, SinkError> {
+        let mut order = Vec::from_iter(group);
+        if !self.scenario.shape.sends_events() {
             order.sort_by_key(|index| chunk.op(*index) == Op::Put);
         }
         let mut rejected = Vec::new();
@@ -253,16 +265,21 @@ impl Sink for Process {
                 self.report(first_request);
                 return Ok(());
             };
-            for (index, category) in self.send(&chunk).await? {
-                let position = first + index as u64;
-                poll_fn(|context| rows.poll_ready(context, Access::Reject(position))).await;
-                let rejected = rows.reject(position, category, "the target refuses the row");
-                rejected.map_err(|error| self.lost(error))?;
-            }
-            rows.acknowledge(first..first + chunk.rows() as u64);
-            // A leased sink's rows count as applied only once its `write` returns.
-            if self.scenario.shape == Shape::Events {
-                self.report(first_request);
+            let is_tracked = self.scenario.shape == Shape::TrackedEvents;
+            let group_rows = if is_tracked { 1 } else { KEYS * KEYS };
+            for start in (0..chunk.rows()).step_by(group_rows) {
+                let end = chunk.rows().min(start + group_rows);
+                for (index, category) in self.send(&chunk, start..end).await? {
+                    let position = first + index as u64;
+                    poll_fn(|context| rows.poll_ready(context, Access::Reject(position))).await;
+                    let rejected = rows.reject(position, category, "the target refuses the row");
+                    rejected.map_err(|error| self.lost(error))?;
+                }
+                rows.acknowledge(first + start as u64..first + end as u64);
+                // A leased sink's rows count as applied only once its `write` returns.
+                if self.scenario.shape.sends_events() {
+                    self.report(first_request);
+                }
             }
         }
     }
@@ -313,9 +330,50 @@ impl CheckpointStore for Process {
 impl DeadLetters for Process {
     fn keep(&self, refused: &Refused<'_>) -> io::Result<u64> {
         let line = refused.line(SINK_ID);
-        self.lock().0.letters += &String::from_utf8_lossy(&line);
+        let environment = &mut self.lock().0;
+        environment.letters += &String::from_utf8_lossy(&line);
+        let key = key_of(refused.view, refused.chunk, refused.row);
+        let time = refused.chunk.timestamps[refused.row];
+        environment.deliveries.reject(key, time);
         Ok(line.len() as u64)
     }
+}
+
+type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
+
+impl OpenLetters for Process {
+    fn retain_open(&self, letters: &mut Vec<Entry>) {
+        let deliveries = &self.lock().0.deliveries;
+        letters.retain(|letter| deliveries.is_open(letter));
+    }
+
+    fn begin(self: Arc<Self>, _: &[View], info: &BatchInfo) -> Task {
+        let is_replaced = |key: &Key| {
+            info.snapshot_of
+                .contains(&(self.scenario.view_of(*key) as u32))
+        };
+        let replaced = (0..KEYS).filter(is_replaced);
+        self.lock().0.deliveries.begin(replaced, info.committed);
+        Box::pin(ready(()))
+    }
+
+    fn is_empty(&self) -> bool {
+        self.lock().0.letters.is_empty()
+    }
+
+    fn close(&self, view: &View, chunk: &Chunk, row: usize, time: u64) {
+        let key = key_of(view, chunk, row);
+        self.lock().0.deliveries.close(key, time);
+    }
+
+    fn store(self: Arc<Self>, has_committed: bool) -> Task {
+        self.lock().0.deliveries.store(has_committed);
+        Box::pin(ready(()))
+    }
+}
+
+fn key_of(view: &View, chunk: &Chunk, row: usize) -> Key {
+    decoded(view, chunk, row).key.id as Key
 }
 
 /// A connection to the model of Materialize that never fails or lags, so that the rows of a batch

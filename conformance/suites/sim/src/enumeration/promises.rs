@@ -1,13 +1,13 @@
 //! Checks the promises of delivery. The checks see only the view, the target's requests and records,
 //! and the dead letters, so they hold for any design.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
 use super::api::{Api, Change, Refusal};
 use super::process::Request;
-use super::scenario::{KEYS, Key, Rows, Scenario, Shape};
+use super::scenario::{KEYS, Key, Rows, Scenario};
 
 /// A broken promise. The variants are in the order of their priority.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -18,6 +18,8 @@ pub(super) enum Violation {
     NoLetter,
     /// At rest, a wrong key has several open dead letters for its row.
     DuplicateLetter,
+    /// At rest, a key is right, and still has an open dead letter.
+    StaleLetter,
     /// The sink keeps failing with this error, although some order of its rows would work.
     Stuck(String),
     /// The sink does not finish under a quota that exceeds the rate of change.
@@ -28,11 +30,20 @@ pub(super) enum Violation {
     /// The quota was spent on a row that has a dead letter, while a row without one waited.
     Delayed,
     /// A delivered row was sent again.
-    Repeat,
+    Repeat(Replay),
     /// A process has failed with this error, although another order of its rows would have worked.
     NeedlessFailure(String),
     /// A row has become a dead letter, although the target accepts it after the other rows.
     NeedlessLetter,
+}
+
+/// Whether a replay has had a dead letter of a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Replay {
+    Never,
+    AtRest,
+    /// The replay ran while a batch was unfinished.
+    DuringBatch,
 }
 
 impl fmt::Display for Violation {
@@ -41,11 +52,14 @@ impl fmt::Display for Violation {
             Self::ForeignDelete => write!(f, "foreign-delete"),
             Self::NoLetter => write!(f, "no-letter"),
             Self::DuplicateLetter => write!(f, "duplicate-letter"),
+            Self::StaleLetter => write!(f, "stale-letter"),
             Self::Stuck(error) => write!(f, "stuck:{error}"),
             Self::Starved { has_refusals: true } => write!(f, "starved:refusals"),
             Self::Starved { .. } => write!(f, "starved:no-refusals"),
             Self::Delayed => write!(f, "delayed"),
-            Self::Repeat => write!(f, "repeat"),
+            Self::Repeat(Replay::Never) => write!(f, "repeat:never-replayed"),
+            Self::Repeat(Replay::AtRest) => write!(f, "repeat:replayed-at-rest"),
+            Self::Repeat(Replay::DuringBatch) => write!(f, "repeat:replayed-during-batch"),
             Self::NeedlessFailure(error) => write!(f, "needless-failure:{error}"),
             Self::NeedlessLetter => write!(f, "needless-letter"),
         }
@@ -66,6 +80,9 @@ pub(super) struct Oracle {
     is_owned: [bool; KEYS],
     /// The changes that have met a conflict since the sink last caught up.
     conflicts: Vec<Change>,
+    replays: [Replay; KEYS],
+    /// For each key whose last request was a refused delete, the keys that were put since the first one.
+    overtaken: BTreeMap<Key, BTreeSet<Key>>,
 }
 
 impl Oracle {
@@ -77,6 +94,8 @@ impl Oracle {
             accepted_at: [0; KEYS],
             is_owned: [false; KEYS],
             conflicts: Vec::new(),
+            replays: [Replay::Never; KEYS],
+            overtaken: BTreeMap::new(),
         }
     }
 
@@ -97,6 +116,39 @@ impl Oracle {
     /// Allows the sink to send the rows of these keys again.
     pub(super) fn forget(&mut self, is_forgotten: impl Fn(Key) -> bool) {
         self.delivered.retain(|change| !is_forgotten(change.key));
+    }
+
+    /// Records that a replay begins with these dead `letters`.
+    pub(super) fn begin_replay(&mut self, letters: &[Change], replay: Replay) {
+        for letter in letters {
+            self.replays[letter.key] = replay.max(self.replays[letter.key]);
+        }
+    }
+
+    /// Whether the target has refused the last request for `key`, which was a delete.
+    pub(super) fn awaits_delete(&self, key: Key) -> bool {
+        self.overtaken.contains_key(&key)
+    }
+
+    /// Allows the sink to repeat the puts that a late delete may have undone. The host cannot know
+    /// whether a target merges records, nor the outcome of a request in flight.
+    fn track_overtaken(&mut self, request: &Request) {
+        let Change { key, value, .. } = request.change;
+        let is_accepted = request.refusal.is_none();
+        if value.is_some() {
+            self.overtaken.remove(&key);
+            for puts in self.overtaken.values_mut() {
+                puts.insert(key);
+            }
+            return;
+        }
+        let puts = self.overtaken.remove(&key).unwrap_or_default();
+        if is_accepted || !request.is_reported {
+            self.forget(|other| puts.contains(&other));
+        }
+        if !is_accepted {
+            self.overtaken.insert(key, puts);
+        }
     }
 
     /// Forgets the conflicts of a replay that was stopped, because it has made no dead letter.
@@ -129,7 +181,10 @@ impl Oracle {
         for request in requests {
             let change @ Change { key, value, time } = request.change;
             if self.delivered.iter().any(|old| self.is_same(*old, change)) {
-                found.push(Violation::Repeat);
+                found.push(Violation::Repeat(self.replays[key]));
+            }
+            if !shape.sends_events() {
+                self.track_overtaken(request);
             }
             if let Some(refusal) = request.refusal {
                 self.conflicts
@@ -139,7 +194,7 @@ impl Oracle {
             if self.scenario.is_foreign(key) {
                 found.push(Violation::ForeignDelete);
             }
-            if shape != Shape::Events {
+            if !shape.sends_events() {
                 self.forget(|other| shape.record_of(other) == shape.record_of(key));
             }
             self.delivered.extend(request.is_reported.then_some(change));
@@ -185,9 +240,12 @@ impl Oracle {
 
     /// Whether `key` is right, or is a leftover that the sink cannot tell from another writer's record.
     fn is_settled(&self, api: &Api, key: Key) -> bool {
-        let view = self.view();
-        let is_in_doubt = self.scenario.shape == Shape::Shared && !self.is_owned[key];
-        api.is_right(&view, key) || (view[key].is_none() && is_in_doubt)
+        api.is_right(&self.view(), key) || self.may_be_leftover(key)
+    }
+
+    /// Whether `key` has left the view, and the host cannot know whose record the target has for it.
+    fn may_be_leftover(&self, key: Key) -> bool {
+        self.scenario.shape.is_shared() && !self.is_owned[key] && self.view()[key].is_none()
     }
 
     /// Counts the dead letters for the current row of `key` that no later accepted change has closed.
@@ -202,7 +260,7 @@ impl Oracle {
         current.count().max(is_last_current.into())
     }
 
-    /// Checks a sink that has caught up. A repair is still due for the `lost` keys.
+    /// Checks a sink that has caught up, and has these open `letters`. A repair is still due for the `lost` keys.
     pub(super) fn check_at_rest(
         &mut self,
         api: &Api,
@@ -211,7 +269,19 @@ impl Oracle {
     ) -> Vec<Violation> {
         let (view, conflicts) = (self.view(), std::mem::take(&mut self.conflicts));
         let mut found = Vec::new();
-        for key in (0..KEYS).filter(|key| !self.is_settled(api, *key) && !lost.contains(key)) {
+        for key in (0..KEYS).filter(|key| !lost.contains(key)) {
+            if api.is_right(&view, key) {
+                let is_stale = |letter: &Change| {
+                    letter.key == key && !(letter.value.is_none() && self.may_be_leftover(key))
+                };
+                found.extend(
+                    letters
+                        .iter()
+                        .any(is_stale)
+                        .then_some(Violation::StaleLetter),
+                );
+                continue;
+            }
             match self.open_letters(letters, key) {
                 0 => found.push(Violation::NoLetter),
                 1 => {}

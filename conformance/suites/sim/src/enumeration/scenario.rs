@@ -51,7 +51,7 @@ impl fmt::Display for Value {
     }
 }
 
-/// The kind of target. All but [`Self::Events`] have a leased sink.
+/// The kind of target. Those that do not get events have a leased sink.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Shape {
     Plain,
@@ -65,20 +65,47 @@ pub(super) enum Shape {
     Caseless,
     /// Other writers have records, whose keys the target refuses to the sink.
     Shared,
+    /// Keys with the same value share one record. A delete meets a conflict until a put has followed
+    /// its first attempt.
+    Merging,
+    /// Like `Merging`, but the sink shares the target, and all of its views write to one collection.
+    SharedMerging,
     /// A receiver of events, which keeps the newest one for each key.
     Events,
+    /// Like `Events`, but the sink declares `mz:tracks-progress`, as the built-in ones do.
+    TrackedEvents,
 }
 
 impl Shape {
-    const ALL: [(Self, &str); 7] = [
+    const ALL: [(Self, &str); 10] = [
         (Self::Plain, "plain"),
         (Self::NoClear, "no-clear"),
         (Self::Unique, "unique"),
         (Self::Parents, "parents"),
         (Self::Caseless, "caseless"),
         (Self::Shared, "shared"),
+        (Self::Merging, "merging"),
+        (Self::SharedMerging, "shared-merging"),
         (Self::Events, "events"),
+        (Self::TrackedEvents, "tracked-events"),
     ];
+
+    pub(super) fn sends_events(self) -> bool {
+        matches!(self, Self::Events | Self::TrackedEvents)
+    }
+
+    pub(super) fn is_shared(self) -> bool {
+        matches!(self, Self::Shared | Self::SharedMerging)
+    }
+
+    pub(super) fn merges_records(self) -> bool {
+        matches!(self, Self::Merging | Self::SharedMerging)
+    }
+
+    /// Whether the target compares the values of different keys.
+    fn compares_values(self) -> bool {
+        self == Self::Unique || self.merges_records()
+    }
 
     /// Returns the key under which the target stores the row of `key`.
     pub(super) fn record_of(self, key: Key) -> Key {
@@ -113,7 +140,9 @@ impl Shape {
 
     fn is_consistent(self, rows: &Rows, key: Key) -> bool {
         match (self, rows[key]) {
-            (Self::Unique, value @ Some(Value::Valid(_))) => !rows[..key].contains(&value),
+            (_, value @ Some(Value::Valid(_))) if self.compares_values() => {
+                !rows[..key].contains(&value)
+            }
             (Self::Caseless, Some(_)) => key != 1 || rows[0].is_none(),
             (_, Some(Value::ChildOf(_))) => {
                 let ancestor = (0..KEYS).fold(key, |key, _| match rows[key] {
@@ -126,12 +155,11 @@ impl Shape {
         }
     }
 
-    /// Whether each valid value first appears after the letters before it. Only a unique column
-    /// compares the values of different keys.
+    /// Whether each valid value first appears after the letters before it.
     fn is_canonical(self, history: &[Rows]) -> bool {
         let mut next = [0; KEYS];
         rows_of(history).all(|(key, value)| {
-            let next = &mut next[if self == Self::Unique { 0 } else { key }];
+            let next = &mut next[if self.compares_values() { 0 } else { key }];
             let Value::Valid(number) = value else {
                 return true;
             };
@@ -143,12 +171,20 @@ impl Shape {
     /// Whether `history` meets what distinguishes this target from a plain one.
     fn is_exercised_by(self, history: &[Rows]) -> bool {
         let rows = || rows_of(history);
+        let is_passed_on = |&(key, value): &(Key, Value)| {
+            value != Value::Bad && rows().any(|other| other.0 != key && other.1 == value)
+        };
+        let is_only_value =
+            |(key, value): (Key, Value)| rows().all(|other| other.0 != key || other.1 == value);
         match self {
-            Self::Plain | Self::Shared | Self::Events => true,
+            Self::Plain | Self::Shared | Self::Events | Self::TrackedEvents => true,
             Self::NoClear => rows().any(|(_, value)| value == Value::Bad),
-            Self::Unique => rows().any(|(key, value)| {
-                value != Value::Bad && rows().any(|other| other.0 != key && other.1 == value)
-            }),
+            Self::Unique => rows().any(|row| is_passed_on(&row)),
+            // A value passes only from a deleted row. No order of updates is safe in such a target.
+            Self::Merging | Self::SharedMerging => {
+                rows().any(|row| is_passed_on(&row))
+                    && rows().filter(is_passed_on).all(is_only_value)
+            }
             Self::Parents => rows().any(|(_, value)| matches!(value, Value::ChildOf(_))),
             Self::Caseless => rows().any(|(key, _)| key == 1),
         }
@@ -288,17 +324,18 @@ impl Scenario {
         variants
     }
 
-    /// A sink orders its rows by view, so only references to an earlier view can work. No other
-    /// constraint spans two views.
+    /// A sink orders its rows by view, so only references to an earlier view can work. Only a shared
+    /// target gets the deletes of all views first, so no other can merge the records of two views.
     fn has_sound_views(&self) -> bool {
         match self.shape {
             _ if self.second_view.is_none() => true,
-            Shape::Plain | Shape::Shared | Shape::Events => true,
+            Shape::Plain | Shape::Shared | Shape::SharedMerging => true,
+            Shape::Events | Shape::TrackedEvents => true,
             Shape::Parents => rows_of(&self.history).all(|(key, value)| match value {
                 Value::ChildOf(parent) => self.view_of(parent) < self.view_of(key),
                 _ => true,
             }),
-            Shape::NoClear | Shape::Unique | Shape::Caseless => false,
+            Shape::NoClear | Shape::Unique | Shape::Caseless | Shape::Merging => false,
         }
     }
 
@@ -306,7 +343,7 @@ impl Scenario {
     fn is_distinct(&self) -> bool {
         let bad_keys = || rows_of(&self.history).filter(|row| row.1 == Value::Bad);
         let can_refuse = match self.shape {
-            Shape::Unique | Shape::Parents => true,
+            Shape::Unique | Shape::Parents | Shape::Merging | Shape::SharedMerging => true,
             // Only the edit after a failed write can make the sink start its snapshot again.
             Shape::NoClear => false,
             _ => self.foreign != 0 || bad_keys().next().is_some(),
