@@ -61,7 +61,8 @@ struct GapResponse {
     lower: u64,
     /// The committed frontier after the gap.
     upper: u64,
-    /// `history-lost`, `swap`, `view-error`, `duplicate-keys`, `added-columns` or `interrupted-resync`.
+    /// `history-lost`, `swap`, `view-error`, `duplicate-keys`, `added-columns`, `late-delete` or
+    /// `interrupted-resync`.
     cause: String,
     /// Whether only the difference was sent, rather than a snapshot.
     resync: bool,

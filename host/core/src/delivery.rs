@@ -10,6 +10,7 @@
 //! | What does the ledger record after a piece? | [`PieceOutcome::state`] |
 //! | Which rows does the next attempt get? | [`Settled`] |
 //! | Which refused rows are sent again after the others? | [`RetryQueue`] |
+//! | Which puts may a late delete undo? | [`KeyRecord::refused_at`] and [`Pass`] |
 
 mod order;
 mod piece_size;
@@ -27,7 +28,7 @@ use crate::types::{Guarantee, Op, Timestamp};
 pub use order::{Order, OrderBuilder, Selection};
 pub use piece_size::{Allowance, PieceSize, Traffic};
 pub use retry_queue::{Refusal, Rejection, Retry, RetryQueue, RowKey};
-pub use settled::{BatchKey, Settled};
+pub use settled::{BatchKey, Pass, Settled};
 pub use verdicts::Verdicts;
 
 /// The error codes and dead-letter categories with which a sink reports that a row conflicts with
@@ -83,6 +84,18 @@ pub struct KeyRecord {
     pub letter: Option<Letter>,
     /// When the same operation on the key last met a conflict, if this batch owes it another attempt.
     pub conflict: Option<Timestamp>,
+    /// Whether the key's last put is [overtaken](crate::ledger::Overtaken).
+    pub is_overtaken: bool,
+}
+
+impl KeyRecord {
+    /// Returns when the target first refused a delete of this key, if that delete is *late*: it was
+    /// refused at or after `since`, or has a dead letter. A late delete overtakes the puts since then.
+    pub fn refused_at(&self, since: Timestamp) -> Option<Timestamp> {
+        let last = self.entries.confirmed()?;
+        let has_letter = self.letter.is_some_and(|letter| letter.has_row);
+        (last.state == State::Rejected && (last.time >= since || has_letter)).then_some(last.time)
+    }
 }
 
 /// The open dead letter of a key.
@@ -115,6 +128,9 @@ pub enum Stage {
     First,
     /// The row has met a conflict in this batch, so another row may have to go first.
     Conflict,
+    /// The row is a put that a late delete may have undone. It waits for the other late deletes, so
+    /// that it is not repeated for each of them.
+    Overtaken,
     /// The row has a dead letter. Sending it again is optional.
     DeadLetter,
 }
@@ -221,6 +237,9 @@ impl DeliveryMode {
                 Verdict::Skip
             };
         }
+        if op == Op::Put && record.is_overtaken {
+            return Verdict::Send(Stage::Overtaken, None);
+        }
         // An older entry proves nothing: one of this batch's deletes may have removed its record,
         // if the target treats two keys as one.
         let attempt = entries.newest().filter(|newest| newest.time >= since);
@@ -239,6 +258,8 @@ impl DeliveryMode {
         match letter.filter(|letter| letter.has_row && (is_unchanged || is_foreign)) {
             Some(letter) if letter.is_final && is_unchanged => Verdict::Rejected,
             _ if conflict.is_some() => Verdict::Send(Stage::Conflict, conflict),
+            // The entry of a delete keeps the time of its first refusal.
+            Some(_) if op == Op::Delete => Verdict::Send(Stage::DeadLetter, None),
             Some(_) => Verdict::Send(Stage::DeadLetter, confirmed.map(time)),
             None => Verdict::Send(Stage::First, attempt.map(time)),
         }
@@ -297,6 +318,11 @@ impl PieceOutcome {
             (Err(SinkError::Permanent(_)), Some(Op::Put)) => Self::Refused,
             _ => Self::Failed,
         }
+    }
+
+    /// Whether a row of the piece may have changed the target.
+    pub fn may_have_applied(self, is_rejected: bool) -> bool {
+        !is_rejected && matches!(self, Self::Delivered | Self::Failed)
     }
 
     /// Returns the confirmed entry for a row that was `sent` in the piece, if it gets one. `is_own`

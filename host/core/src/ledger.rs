@@ -33,7 +33,7 @@ pub use buckets::{BucketCodec, BucketSums, Selection, Sum, SumRequest};
 pub(crate) use buckets::{bucket_count, key_bitmap};
 pub use entry::{Entries, Presence, State, Version, last_presence, reduce};
 pub use fingerprints::Fingerprints;
-pub use manifest::{KeySet, Load, Manifest, Run, Table};
+pub use manifest::{KeySet, Load, Manifest, Overtaken, Run, Table};
 pub use page::{Corrupt, PageReader, PageWriter, RunBuilder};
 pub use rows::{KeyRespeller, Layout, RowCodec};
 
@@ -122,6 +122,8 @@ pub enum Report {
     /// The indexes of the views that gained a column after some of their rows were delivered. Sent
     /// after `Opened`.
     AddedColumns(BTreeSet<u32>),
+    /// The indexes of the views with [overtaken](Overtaken) puts that need a resync. Sent after `Opened`.
+    Overtaken(BTreeSet<u32>),
     /// The id of the unfinished [`Load`] that the ledger describes, if any. Sent after `Opened`.
     Loading(Option<String>),
     /// The attempt has delivered rows that no earlier attempt delivered. Sent before the result of
@@ -162,6 +164,8 @@ pub enum GapCause {
     DuplicateKeys,
     /// The view has gained columns, whose initial values the earlier subscription did not deliver.
     AddedColumns,
+    /// A delete that was refused at first has [overtaken](Overtaken) the puts of earlier commits.
+    LateDelete,
 }
 
 impl GapCause {
@@ -174,6 +178,7 @@ impl GapCause {
             Self::Interrupted => "interrupted-resync",
             Self::DuplicateKeys => "duplicate-keys",
             Self::AddedColumns => "added-columns",
+            Self::LateDelete => "late-delete",
         }
     }
 }

@@ -18,15 +18,16 @@ use std::sync::Arc;
 
 use mz_sink_protocol::batch::{Access, BatchRows, SinkError};
 use mz_sink_protocol::chunk::Chunk;
-use mz_sink_protocol::delivery::Origin;
+use mz_sink_protocol::delivery::{Origin, Pass, Settled};
 use mz_sink_protocol::ledger::{Plan, Report};
 use mz_sink_protocol::release::CHUNK_BYTES;
 use mz_sink_protocol::session::{SessionError, Write};
+use mz_sink_protocol::types::Timestamp;
 use tokio::sync::oneshot;
 use tracing::Instrument as _;
 use tracing::field::DisplayValue;
 
-use crate::batch::{Prepare, lost};
+use crate::batch::{BatchReader, Prepare, lost};
 use crate::dead_letter::OpenLetters;
 use crate::ledger::{Error, Follower, Ledger};
 use crate::sink::Sink;
@@ -84,7 +85,7 @@ impl<S: Sink> Delivery<'_, S> {
 
     async fn send(&mut self) -> Result<(), Error> {
         let (write, prepare, keeps_progress) = (self.write, self.prepare, self.keeps_progress());
-        let mut rows = self.choose().await?;
+        let mut rows = self.choose(Pass::First).await?;
         let has_effects = rows.info().rows > 0 || !rows.info().snapshot_of.is_empty();
         let letters = prepare.open_letters.clone().filter(|_| has_effects);
         if let Some(letters) = letters.clone() {
@@ -103,7 +104,7 @@ impl<S: Sink> Delivery<'_, S> {
         let span = tracing::info_span!("write");
         let mut follower = None;
         if is_leased {
-            let sent = self.send_pieces(&mut rows).instrument(span.clone()).await;
+            let sent = self.send_passes(&mut rows).instrument(span.clone()).await;
             if let Some(ledger) = self.piece_ledger() {
                 let progress = rows.progress();
                 ledger.end_pieces(progress, sent.as_ref().err()).await;
@@ -132,6 +133,46 @@ impl<S: Sink> Delivery<'_, S> {
             letters.store(written.is_ok()).await;
         }
         Ok(written?)
+    }
+
+    /// Sends a leased sink all `rows`, and then the puts that a late delete has overtaken.
+    async fn send_passes(&mut self, rows: &mut BatchReader) -> Result<(), Error> {
+        let write = self.write;
+        self.send_pieces(rows).await?;
+        if self.prepare.settled().pass == Pass::Overtaking {
+            tracing::info!(
+                sink_id = self.sink_id,
+                "a refused delete was sent again, so the puts since its refusal are sent again too"
+            );
+            if let Some(ledger) = self.piece_ledger() {
+                ledger.end_first_pass(rows.progress()).await?;
+            }
+            *self.prepare.settled() = Settled::default();
+            *rows = self.choose(Pass::Second).await?;
+            self.prepare.settled().pass = Pass::Second;
+            self.prepare.settled().has_cleared = true;
+            self.arrange(rows).await?;
+            rows.hide_settled();
+            self.send_pieces(rows).await?;
+        }
+        if let Some(ledger) = self.piece_ledger() {
+            ledger.end_overtaking(write);
+        }
+        Ok(())
+    }
+
+    /// Returns why the rows are written.
+    fn cause(&self) -> Origin {
+        match self.origin {
+            RowOrigin::Command { origin, .. } => origin,
+            RowOrigin::Batch { .. } => Origin::Batch {
+                since: self.batch_start(),
+            },
+        }
+    }
+
+    fn batch_start(&self) -> Timestamp {
+        (self.ledger.as_ref()).map_or(0, |ledger| ledger.batch_start(self.write))
     }
 
     /// Reports the settled `changes`. A rejected one closes nothing, because its own dead letter is as new.

@@ -82,6 +82,7 @@ impl SinkTask {
                 Event::Ledger(
                     Report::Opened(_)
                         | Report::AddedColumns(_)
+                        | Report::Overtaken(_)
                         | Report::Loading(_)
                         | Report::Prepared { .. }
                         | Report::Advanced
@@ -145,6 +146,8 @@ async fn open(
         report(Event::Ledger(Report::AddedColumns(
             ledger.views_with_added_columns(views),
         )));
+        let overtaken = ledger.views_with_overtaken_puts(views);
+        report(Event::Ledger(Report::Overtaken(overtaken)));
         report(Event::Ledger(Report::Loading(ledger.inspected_load())));
     }
     Ok(stored)

@@ -86,11 +86,6 @@ impl RetryQueue {
         self.deliveries += 1;
     }
 
-    /// Returns the queued rows.
-    pub fn rows(&self) -> impl Iterator<Item = &Chunk> {
-        self.rows.values().map(|(retry, _)| &*retry.row)
-    }
-
     pub(super) fn positions(&self) -> impl Iterator<Item = u64> {
         self.rows.values().map(|(retry, _)| retry.position)
     }

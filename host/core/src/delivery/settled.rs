@@ -32,6 +32,7 @@ pub struct BatchKey {
     epoch: u64,
     generation: u64,
     segments: Vec<SegmentKey>,
+    is_netted: bool,
     /// Whether the rows are exactly those of the segments, in the same order.
     follows_segments: bool,
 }
@@ -43,6 +44,7 @@ impl BatchKey {
             epoch: info.epoch,
             generation: info.generation,
             segments: identify(segments),
+            is_netted,
             follows_segments: !is_netted && info.snapshot_of.is_empty(),
         }
     }
@@ -67,6 +69,18 @@ impl BatchKey {
     }
 }
 
+/// The passes of a leased sink over a batch. A target can have one record for several keys, so a delete
+/// that is sent after a put may undo that put.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Pass {
+    #[default]
+    First,
+    /// A late delete of the first pass may have reached the target, so a second pass must follow.
+    Overtaking,
+    /// The second pass sends the overtaken puts again. It has no deletes, and so is the last one.
+    Second,
+}
+
 /// The settled rows of the current batch. The default has no batch.
 #[derive(Default)]
 pub struct Settled {
@@ -79,6 +93,7 @@ pub struct Settled {
     unchecked: RangeSet<u64>,
     /// The refused rows that get another attempt. They are hidden, although they are not settled.
     pub retries: RetryQueue,
+    pub pass: Pass,
     /// The number of rows that a leased sink has rejected in this batch.
     pub rejections: u64,
     /// The number of rows at the end of the batch that an earlier worker has seen refused.
@@ -212,9 +227,11 @@ impl Settled {
         end - count(hidden.cloned())
     }
 
-    /// Returns the positions of the settled rows in the unsorted batch.
+    /// Returns the positions of the settled rows in the unsorted batch. No row is final while a
+    /// second pass is due.
     pub fn positions(&self) -> RangeSet<u64> {
         match &self.order {
+            _ if self.pass == Pass::Overtaking => RangeSet::new(),
             Some(order) => order.unsorted(&self.rows),
             None => self.rows.clone(),
         }

@@ -16,7 +16,7 @@ const OTHER: State = State::Present([2; 8]);
 /// state and whether it is confirmed. A dead letter has its time and whether it has the same row.
 #[test]
 fn a_row_is_sent_unless_its_record_settles_it() {
-    use Stage::{Conflict, DeadLetter, First};
+    use Stage::{Conflict, DeadLetter, First, Overtaken};
     use State::{Deleted, Rejected};
     use Verdict::{Send, Skip, Unproved};
     let (batch, replay, repair) = (Origin::Batch { since: 10 }, Origin::Replay, Origin::Repair);
@@ -32,6 +32,8 @@ fn a_row_is_sent_unless_its_record_settles_it() {
         ("delivered before a replay", EXCLUSIVE, replay, ROW, &[(5, ROW, true)], None, Skip),
         ("delivered delete", EXCLUSIVE, batch, Deleted, &[(12, Deleted, true)], None, Skip),
         ("delivered put", EXCLUSIVE, batch, ROW, &[(12, ROW, true)], None, Skip),
+        ("overtaken put", EXCLUSIVE, batch, ROW, &[(12, ROW, true)], None, Send(Overtaken, None)),
+        ("overtaken before a replay", SHARED, replay, ROW, &[(5, ROW, true)], None, Send(Overtaken, None)),
         ("put of an older batch", EXCLUSIVE, batch, ROW, &[(5, ROW, true)], None, Send(First, None)),
         ("put in a repair", EXCLUSIVE, repair, ROW, &[(5, ROW, true)], None, Send(First, Some(5))),
         ("changed since", EXCLUSIVE, batch, ROW, &[(12, OTHER, true)], None, Send(First, Some(12))),
@@ -56,6 +58,7 @@ fn a_row_is_sent_unless_its_record_settles_it() {
         let entries = entries.iter();
         let record = KeyRecord {
             conflict: case.starts_with("conflict").then_some(12),
+            is_overtaken: case.starts_with("overtaken"),
             entries: Entries(
                 entries
                     .map(|entry| (Version::new(entry.0, entry.1), entry.2))

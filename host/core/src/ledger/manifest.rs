@@ -6,7 +6,7 @@ use std::ops::Range;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use super::entry::State;
+use super::entry::{State, Version};
 use super::page::Corrupt;
 use super::rows::Layout;
 use crate::checkpoint::Checkpoint;
@@ -136,6 +136,16 @@ impl Load {
     }
 }
 
+/// The puts of a leased sink that were sent between the refusal of a delete and a later attempt at it.
+/// A target may have merged one of them into the deleted record, so they are in doubt.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Overtaken {
+    /// The times of their entries.
+    pub times: Range<Timestamp>,
+    /// Whether the uncommitted batch lacks some of them, so that only a resync can send them again.
+    pub needs_resync: bool,
+}
+
 /// The root record of a ledger. It lists the ledger's pages, and the tags of the checkpoints that
 /// the ledger matches.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -198,6 +208,9 @@ pub struct Manifest {
     /// time of its last one. See [`Self::conflict_key`].
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub conflict_times: BTreeMap<u64, Timestamp>,
+    /// The puts that must be sent again. They are recorded before the delete that overtakes them is sent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub overtaken: Option<Overtaken>,
     /// What the target's quota allowed before it last stopped the sink.
     #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -226,6 +239,7 @@ impl Manifest {
             batch_start: None,
             round_start: None,
             conflict_times: BTreeMap::new(),
+            overtaken: None,
             allowance: None,
         }
     }
@@ -274,6 +288,27 @@ impl Manifest {
             key,
             u64::from(view) << 1 | u64::from(state == State::Deleted),
         )
+    }
+
+    /// Adds the puts at `times` to the [overtaken](Overtaken) ones. `is_in_batch` says whether a worker
+    /// sends the delete.
+    pub fn overtake(&mut self, mut times: Range<Timestamp>, is_in_batch: bool) {
+        let mut needs_resync = !is_in_batch || Some(times.start) < self.batch_start;
+        if let Some(earlier) = &self.overtaken {
+            times = times.start.min(earlier.times.start)..times.end.max(earlier.times.end);
+            needs_resync |= earlier.needs_resync;
+        }
+        self.overtaken = Some(Overtaken {
+            times,
+            needs_resync,
+        });
+    }
+
+    /// Whether `entry` records an [overtaken](Overtaken) put.
+    pub fn is_overtaken(&self, entry: Version) -> bool {
+        let overtaken = self.overtaken.as_ref();
+        matches!(entry.state, State::Present(_) | State::InFlight)
+            && overtaken.is_some_and(|overtaken| overtaken.times.contains(&entry.time))
     }
 
     /// Returns all runs.

@@ -224,6 +224,7 @@ impl SessionError {
                     GapCause::Interrupted => "has an unfinished resync",
                     GapCause::DuplicateKeys => "had too many duplicated keys",
                     GapCause::AddedColumns => "has new columns",
+                    GapCause::LateDelete => "has rows that a late delete may have removed",
                 };
                 Message::new(format!(
                     "{object} {cause}, and this sink has no valid ledger to compute the difference from"

@@ -22,6 +22,7 @@ impl Session {
     /// pending snapshots and resyncs, so this method starts a checkpoint write if any are missing.
     pub(super) fn recover(&mut self, from: Frontier) -> Result<bool, SessionError> {
         self.resync_added_columns(from);
+        self.resync_overtaken_puts(from);
         let mut skips = self.reader.expired.has_skips();
         if self.reader.expired.is_empty() && !skips {
             return Ok(true);
@@ -38,7 +39,7 @@ impl Session {
                 }
                 GapCause::Swap | GapCause::AddedColumns => Cause::Swapped,
                 GapCause::ViewError => Cause::ViewError,
-                GapCause::Interrupted => Cause::Interrupted,
+                GapCause::Interrupted | GapCause::LateDelete => Cause::Interrupted,
             };
             let notice = match self.decide(situation, from) {
                 Recovery::Resync => continue,
@@ -76,6 +77,21 @@ impl Session {
             && self.writer.lacks_ledger()
         {
             self.reader.rebuild_ledger(committed, &mut self.cx);
+        }
+    }
+
+    /// Schedules a resync of the views whose committed puts a late delete has overtaken, as one of
+    /// `dlq replay` does. If no resync is possible now, the ledger keeps them in doubt for a later one.
+    fn resync_overtaken_puts(&mut self, from: Frontier) {
+        let views = self.writer.views_with_overtaken_puts();
+        if !views.is_empty()
+            && self.writer.is_ready()
+            && self.config.up_to.is_none()
+            && self.decide(Cause::Interrupted, from) == Recovery::Resync
+        {
+            for view in views {
+                self.reader.expired.add_gap(view, GapCause::LateDelete);
+            }
         }
     }
 

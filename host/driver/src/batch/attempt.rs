@@ -1,13 +1,12 @@
 //! Adapts a batch to one attempt at writing it: sorts the rows, hides the settled ones, cuts the rest
 //! into pieces, and reports the progress.
 
-use std::collections::{BTreeMap, HashSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::future::poll_fn;
-use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::ops::Range;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use mz_sink_protocol::batch::{Access, BatchInfo, BatchRows, Piece, PullError};
 use mz_sink_protocol::chunk::Chunk;
@@ -15,10 +14,8 @@ use mz_sink_protocol::delivery::{
     AWAITS_RECORD, CONFLICTS, Order, OrderBuilder, PieceSize, Rank, Rejection, Selection, Settled,
     Traffic,
 };
-use mz_sink_protocol::keys;
 use mz_sink_protocol::release::CHUNK_BYTES;
 use mz_sink_protocol::types::{Op, Timestamp};
-use unicode_normalization::UnicodeNormalization as _;
 
 use super::{BatchReader, Loaded, Part, Placed, Prepare, load};
 use crate::mutex::lock;
@@ -79,9 +76,6 @@ pub(super) struct Attempt {
     /// The positions of the last pull.
     last_pull: Range<u64>,
     pulled: Option<PulledChunks>,
-    /// The hashes of the folded keys of the batch's puts, with their views, once they were needed.
-    put_keys: OnceLock<HashSet<(u64, u32)>>,
-    late_delete_warning: OnceLock<()>,
 }
 
 impl BatchReader {
@@ -225,69 +219,6 @@ impl BatchReader {
         (parts.into_iter()).map_while(move |it| Some((it.origin, load(&it.part, &spill).ok()?)))
     }
 
-    /// Whether a row deletes a key that the batch also puts in [another spelling](fold). Many targets
-    /// have one record for both, so that delete must never follow the put.
-    pub(crate) fn is_respelled(&self, chunk: &Chunk, row: usize) -> bool {
-        self.is_put_in(chunk.view, chunk, row)
-    }
-
-    /// Whether a row of a shared target deletes a key that the batch puts only in another view. The
-    /// views can be in one collection, so that delete must never follow the put either.
-    pub(crate) fn is_moved(&self, chunk: &Chunk, row: usize) -> bool {
-        self.prepare.mode.shares_target() && self.is_put_elsewhere(chunk, row)
-    }
-
-    /// Whether a row deletes a key that the batch puts only in another view.
-    pub(crate) fn is_put_elsewhere(&self, chunk: &Chunk, row: usize) -> bool {
-        let mut others = (0..self.views.len() as u32).filter(|view| *view != chunk.view);
-        others.any(|view| self.is_put_in(view, chunk, row)) && !self.is_respelled(chunk, row)
-    }
-
-    /// Warns, once in an attempt, if `chunks` have a delete that may follow a put. Only the target
-    /// knows whether that put has taken over the deleted key's record.
-    pub(crate) fn warn_of_late_delete(&self, chunks: &[Arc<Chunk>], sink_id: &dyn tracing::Value) {
-        let has = |chunk: &Chunk, op| (0..chunk.rows()).any(|row| chunk.op(row) == op);
-        let has_put = |Placed { part, .. }: &Placed| {
-            part.is_streamed() || load(part, &self.prepare.spill).is_ok_and(|it| has(&it, Op::Put))
-        };
-        if chunks.iter().any(|chunk| has(chunk, Op::Delete)) {
-            self.attempt.late_delete_warning.get_or_init(|| {
-                let mut parts = self.attempt.whole.as_ref().unwrap_or(&self.parts).iter();
-                // A resync omits the puts that an earlier worker has delivered since the refusal.
-                let is_inherited = self.prepare.settled().late > 0;
-                if is_inherited || parts.any(has_put) {
-                    tracing::warn!(
-                        sink_id,
-                        "a refused delete is sent again out of order; if the target merges records \
-                         with different keys, as by a second column, that can remove a current one, \
-                         so run `verify --repair` or `resnapshot`"
-                    );
-                }
-            });
-        }
-    }
-
-    /// Whether a row is a delete, and the batch puts its folded key in `view`.
-    fn is_put_in(&self, view: u32, chunk: &Chunk, row: usize) -> bool {
-        let folded = |chunk: &Chunk, row| {
-            let key = keys::key(&self.views[chunk.view as usize], chunk, row).into_iter();
-            let key = Vec::from_iter(key.map(|text| text.map(|it| fold(&it))));
-            BuildHasherDefault::<DefaultHasher>::default().hash_one(key)
-        };
-        let put_keys = || {
-            let parts = self.attempt.whole.as_ref().unwrap_or(&self.parts).iter();
-            let parts = parts.filter(|placed| !placed.part.is_streamed());
-            let mut hashes = HashSet::new();
-            for chunk in parts.filter_map(|placed| load(&placed.part, &self.prepare.spill).ok()) {
-                let puts = (0..chunk.rows()).filter(|row| chunk.op(*row) == Op::Put);
-                hashes.extend(puts.map(|row| (folded(&chunk, row), chunk.view)));
-            }
-            hashes
-        };
-        chunk.op(row) == Op::Delete
-            && (self.attempt.put_keys.get_or_init(put_keys)).contains(&(folded(chunk, row), view))
-    }
-
     /// Returns the maximum number of rows in the sink's next pull.
     pub(super) fn begin_pull(&mut self) -> u64 {
         if self.attempt.is_tracked {
@@ -377,12 +308,6 @@ impl BatchReader {
             ..Self::new(&self.prepare, info, self.views.clone(), parts)
         }
     }
-}
-
-/// Removes what targets commonly ignore in a key: case, accents, spaces and punctuation.
-fn fold(text: &str) -> String {
-    let letters = text.nfkd().filter(|letter| letter.is_alphanumeric());
-    letters.collect::<String>().to_lowercase()
 }
 
 impl Prepare {

@@ -1,7 +1,9 @@
 //! Chooses the rows that a sink gets, and their order.
 
 use mz_sink_protocol::batch::BatchRows as _;
-use mz_sink_protocol::delivery::{Change, KeyRecord, Order, Origin, Stage, Verdict, Verdicts};
+use mz_sink_protocol::delivery::{
+    Change, KeyRecord, Order, Origin, Pass, Stage, Verdict, Verdicts,
+};
 use mz_sink_protocol::ledger::{self, State, Version};
 use mz_sink_protocol::types::{Envelope, Op};
 use rangemap::RangeSet;
@@ -22,7 +24,7 @@ const FENCE_ATTEMPTS: usize = 10;
 impl<S: Sink> Delivery<'_, S> {
     /// Records the write in the ledger, and returns its rows. For a resync, those are the rows that
     /// differ from the ledger. Drops the ledger from this delivery if it cannot record the write.
-    pub(super) async fn choose(&mut self) -> Result<BatchReader, Error> {
+    pub(super) async fn choose(&mut self, pass: Pass) -> Result<BatchReader, Error> {
         let (write, prepare) = (self.write, self.prepare);
         let resync_of = match (self.origin, self.ledger.as_deref_mut()) {
             (
@@ -49,7 +51,9 @@ impl<S: Sink> Delivery<'_, S> {
                     recorded = ledger.record_write(prepare, write, plan) => recorded?,
                     never = renewals => never,
                 };
-                report(prepared);
+                if pass == Pass::First {
+                    report(prepared);
+                }
                 return Ok(rows);
             }
             (RowOrigin::Batch { .. }, _) => {
@@ -68,7 +72,9 @@ impl<S: Sink> Delivery<'_, S> {
             Some(ledger) => &ledger.watching(prepare),
             None => prepare,
         };
-        let nets = is_batch && prepare.mode.shares_target();
+        // A second pass has no deletes, so it must not have the earlier puts of a deleted key either.
+        let is_second = pass == Pass::Second || prepare.settled().pass == Pass::Second;
+        let nets = is_batch && (prepare.mode.shares_target() || is_second);
         let mut rows = prepare.batch(write, write.net || nets)?;
         rows.resync_of = resync_of.to_vec();
         rows.begin_attempt(None);
@@ -142,14 +148,15 @@ impl<S: Sink> Delivery<'_, S> {
         mut candidates: RangeSet<u64>,
     ) -> Result<Verdicts, Error> {
         let (write, mode, mut verdicts) = (self.write, self.prepare.mode, Verdicts::default());
-        if !(0..write.views.len() as u32).any(|view| self.needs_record(view, Op::Delete)) {
+        let is_second = self.prepare.settled().pass == Pass::Second;
+        let is_repeated_delete = |op| is_second && op == Op::Delete;
+        if !is_second
+            && !(0..write.views.len() as u32).any(|view| self.needs_record(view, Op::Delete))
+        {
             return Ok(verdicts);
         }
-        let since = (self.ledger.as_ref()).map_or(0, |ledger| ledger.batch_start(write));
-        let origin = match self.origin {
-            RowOrigin::Command { origin, .. } => origin,
-            RowOrigin::Batch { .. } => Origin::Batch { since },
-        };
+        let since = self.batch_start();
+        let origin = self.cause();
         let mut unknown_keys = 0;
         for streamed in rows.streamed_rows() {
             candidates.remove(streamed);
@@ -165,7 +172,10 @@ impl<S: Sink> Delivery<'_, S> {
                     let all = (chunks.iter())
                         .flat_map(|chunk| (0..chunk.rows()).map(move |row| (&**chunk, row)));
                     let (asked, positions): (Vec<_>, Vec<_>) = (all.zip(&mut positions))
-                        .filter(|((chunk, row), _)| self.needs_record(index, chunk.op(*row)))
+                        .filter(|((chunk, row), _)| {
+                            let op = chunk.op(*row);
+                            is_repeated_delete(op) || self.needs_record(index, op)
+                        })
                         .unzip();
                     let mut found = Vec::new().into_iter();
                     if let Some(ledger) = &mut self.ledger {
@@ -173,12 +183,13 @@ impl<S: Sink> Delivery<'_, S> {
                     }
                     for ((chunk, row), position) in asked.into_iter().zip(positions) {
                         let (change, record) = found.next().unwrap_or_else(unknown);
-                        let mut verdict = mode.judge(origin, chunk.op(row), change, &record);
-                        let mut is_late =
-                            matches!(verdict, Verdict::Send(stage, _) if stage != Stage::First);
-                        if is_late && (rows.is_respelled(chunk, row) || rows.is_moved(chunk, row)) {
-                            (verdict, is_late) = (Verdict::Send(Stage::First, None), false);
+                        if is_repeated_delete(chunk.op(row)) {
+                            verdicts.push(position, Verdict::Skip, since);
+                            continue;
                         }
+                        let verdict = mode.judge(origin, chunk.op(row), change, &record);
+                        let is_late =
+                            matches!(verdict, Verdict::Send(stage, _) if stage != Stage::First);
                         verdicts.push(position, verdict, since);
                         let leads = chunk.op(row) == Op::Delete && mode.shares_target() && !is_late;
                         verdicts.leading_deletes += u64::from(leads);

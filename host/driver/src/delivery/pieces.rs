@@ -7,14 +7,14 @@ use std::sync::{Arc, Mutex};
 use mz_sink_protocol::batch::{BatchRows as _, Failure, Piece, PullError, SinkError};
 use mz_sink_protocol::chunk::Chunk;
 use mz_sink_protocol::delivery::{
-    CONFLICTS, POSSIBLE_LEFTOVER, PieceOutcome, Refusal, Rejection, Retry, is_conflict,
+    CONFLICTS, POSSIBLE_LEFTOVER, Pass, PieceOutcome, Refusal, Rejection, Retry, is_conflict,
 };
 use mz_sink_protocol::keys;
-use mz_sink_protocol::types::Envelope;
+use mz_sink_protocol::types::{Envelope, Op};
 
 use super::Delivery;
 use crate::batch::{BatchReader, PieceRejections, lost, select};
-use crate::ledger::{Error, Ledger};
+use crate::ledger::{Error, LateDeletes, Ledger};
 use crate::mutex::lock;
 use crate::sink::Sink;
 
@@ -38,6 +38,16 @@ impl Rows {
             is_retry: true,
         }
     }
+
+    /// Returns the indexes of the deletes that the sink has refused before.
+    fn retried_deletes(&self) -> Vec<u64> {
+        if !self.is_retry {
+            return Vec::new();
+        }
+        let ops = (self.chunks.iter()).flat_map(|chunk| (0..chunk.rows()).map(|row| chunk.op(row)));
+        let deletes = (0..).zip(ops).filter(|(_, op)| *op == Op::Delete);
+        deletes.map(|(index, _)| index).collect()
+    }
 }
 
 impl<S: Sink> Delivery<'_, S> {
@@ -49,7 +59,9 @@ impl<S: Sink> Delivery<'_, S> {
             ledger.begin_load();
             // A batch without pieces is marked too, because that stores the tag of its checkpoint.
             if batch.info().rows == 0 {
-                ledger.mark(views, &[], batch.progress()).await?;
+                ledger
+                    .mark(views, &[], LateDeletes::new(), batch.progress())
+                    .await?;
             }
         }
         self.report_unproved(batch).await?;
@@ -106,7 +118,9 @@ impl<S: Sink> Delivery<'_, S> {
             return Ok(());
         }
         if let Some(ledger) = self.piece_ledger() {
-            ledger.mark(views, &[], batch.progress()).await?;
+            ledger
+                .mark(views, &[], LateDeletes::new(), batch.progress())
+                .await?;
         }
         // An empty snapshot clears the target, and the rows follow as ordinary changes.
         let piece = batch.with_rows(Vec::new(), snapshot_of, Some(self.rejections(false)));
@@ -135,7 +149,9 @@ impl<S: Sink> Delivery<'_, S> {
         for chunk in chunks.iter().filter(|_| !ledger.never_deletes) {
             batch.keep_letter(chunk, 0, &rejection).map_err(not_kept)?;
         }
-        let marks = ledger.mark(views, &chunks, batch.progress()).await?;
+        let marks = ledger
+            .mark(views, &chunks, LateDeletes::new(), batch.progress())
+            .await?;
         (ledger.settle(marks, PieceOutcome::Delivered, &[], false)).await?;
         self.prepare.settled().unproved.clear();
         Ok(())
@@ -147,17 +163,7 @@ impl<S: Sink> Delivery<'_, S> {
         let deletes = batch.visible_before(prepare.settled().leading_deletes);
         let first_late = batch.visible_before(batch.whole_rows() - prepare.settled().late);
         let end = batch.visible_before(end);
-        let has_move = |batch: &BatchReader| {
-            (prepare.settled().retries.rows()).any(|row| batch.is_moved(row, 0))
-        };
         while batch.position < end {
-            // The delete of a row that moves between views has its last chance before the first put.
-            if batch.position == deletes && has_move(batch) {
-                self.retry(batch, true).await?;
-                if has_move(batch) {
-                    self.end_retries(batch, true)?;
-                }
-            }
             if batch.position == first_late && !is_retry {
                 prepare.piece_size().expect_conflicts();
             }
@@ -168,16 +174,13 @@ impl<S: Sink> Delivery<'_, S> {
             }
             // Deletes that cost nothing, as for a sink that never deletes, say nothing about its puts.
             let was_free = prepare.piece_size().was_free();
-            if batch.position < deletes && (was_free || has_move(batch)) {
+            if batch.position < deletes && was_free {
                 max_rows = max_rows.min(deletes - batch.position);
             }
             let taken = batch.take(max_rows.min(end - batch.position)).await;
             let (visible, chunks) = taken.map_err(lost)?;
             if chunks.is_empty() {
                 break;
-            }
-            if visible.end > first_late {
-                batch.warn_of_late_delete(&chunks, &self.sink_id);
             }
             let rows = Rows {
                 chunks,
@@ -191,22 +194,20 @@ impl<S: Sink> Delivery<'_, S> {
                 prepare.piece_size().forget_free_rows();
             }
             if prepare.settled().retries.is_full(prepare.memory / 4) {
-                self.retry(batch, batch.position <= deletes).await?;
+                self.retry(batch).await?;
                 self.end_retries(batch, true)?;
             }
         }
-        self.retry(batch, false).await
+        self.retry(batch).await
     }
 
     /// Sends the refused rows again, for as long as that delivers some of them.
-    async fn retry(&mut self, batch: &BatchReader, precedes_puts: bool) -> Result<(), Error> {
+    async fn retry(&mut self, batch: &BatchReader) -> Result<(), Error> {
         let prepare = self.prepare;
         let mut round = Vec::new();
         loop {
             if round.is_empty() {
                 round = prepare.settled().retries.next_round();
-                round.retain(|retry| !batch.is_respelled(&retry.row, 0));
-                round.retain(|retry| precedes_puts || !batch.is_moved(&retry.row, 0));
             }
             // A row that fails its write would hide the outcomes of the others.
             let is_rejected = |retry: &Retry| matches!(retry.refusal, Refusal::Rejected(_));
@@ -219,9 +220,6 @@ impl<S: Sink> Delivery<'_, S> {
             let max_rows = prepare.piece_size().begin(prepare.traffic());
             let next = &next[..next.len().min(max_rows as usize)];
             let rows = Rows::of(next);
-            if !precedes_puts {
-                batch.warn_of_late_delete(&rows.chunks, &self.sink_id);
-            }
             let count = next.len();
             if self.send_piece(batch, rows).await? {
                 round.drain(..count);
@@ -234,17 +232,14 @@ impl<S: Sink> Delivery<'_, S> {
     async fn retry_together(&mut self, batch: &BatchReader, end: u64) -> Result<(), Error> {
         let prepare = self.prepare;
         let mut failed = prepare.settled().retries.failed();
-        failed.retain(|Retry { position, row, .. }| {
-            *position < end && !batch.is_respelled(row, 0) && !batch.is_moved(row, 0)
-        });
+        failed.retain(|retry| retry.position < end);
         if failed.len() < 2 {
             return Ok(());
         }
         let rows = Rows::of(&failed);
-        batch.warn_of_late_delete(&rows.chunks, &self.sink_id);
         prepare.piece_size().begin(prepare.traffic());
         match self.send_piece(batch, rows).await {
-            Ok(true) => self.retry(batch, false).await,
+            Ok(true) => self.retry(batch).await,
             // A target may refuse so large a request, which must not hide the conflicts.
             Ok(false) | Err(Error::Sink(SinkError::Permanent(_))) => Ok(()),
             Err(error) => Err(error),
@@ -284,9 +279,19 @@ impl<S: Sink> Delivery<'_, S> {
     /// conflict, so that they must be sent again in smaller pieces.
     async fn send_piece(&mut self, batch: &BatchReader, rows: Rows) -> Result<bool, Error> {
         let (prepare, views) = (self.prepare, &self.write.views);
+        let origin = self.cause();
         let mut marks = None;
+        let mut late_deletes = rows.retried_deletes();
         if let Some(ledger) = self.piece_ledger() {
-            marks = Some(ledger.mark(views, &rows.chunks, batch.progress()).await?);
+            let late = ledger
+                .late_deletes(views, &rows.chunks, origin, rows.is_retry)
+                .await?;
+            late_deletes = late.keys().copied().collect();
+            marks = Some(
+                ledger
+                    .mark(views, &rows.chunks, late, batch.progress())
+                    .await?,
+            );
         }
         let rejections = self.rejections(rows.is_retry);
         let piece = batch.with_rows(rows.chunks.clone(), Vec::new(), Some(rejections.clone()));
@@ -296,6 +301,10 @@ impl<S: Sink> Delivery<'_, S> {
         let only_op = (count == 1).then(|| rows.chunks[0].op(0));
         let was_throttled = prepare.piece_size().was_refused(prepare.traffic());
         let outcome = PieceOutcome::of(&sent, only_op, was_throttled);
+        let overtakes = |index: &u64| outcome.may_have_applied(rejected.contains_key(index));
+        if late_deletes.iter().any(overtakes) {
+            prepare.settled().pass = Pass::Overtaking;
+        }
         if let Some((ledger, marks)) = self.piece_ledger().zip(marks) {
             let rejected = Vec::from_iter(rejected.keys().copied());
             let settling = ledger.settle(marks, outcome, &rejected, rows.is_retry);
@@ -321,7 +330,7 @@ impl<S: Sink> Delivery<'_, S> {
             Ok(()) => {
                 prepare.piece_size().delivered(count, prepare.traffic());
                 let refusal = |index| Some(rejected.get(&index)?.clone().map(Refusal::Rejected));
-                self.record(batch, &rows, rejected.is_empty(), refusal);
+                self.record(&rows, rejected.is_empty(), refusal);
                 if has_delivered {
                     prepare.settled().retries.record_delivery();
                 }
@@ -329,11 +338,7 @@ impl<S: Sink> Delivery<'_, S> {
                     prepare.settled().rejections += rejections.counted.load(Relaxed);
                 }
             }
-            Err(error)
-                if is_conflict(&error)
-                    && prepare.envelope == Envelope::Upsert
-                    && !(count == 1 && batch.is_respelled(&rows.chunks[0], 0)) =>
-            {
+            Err(error) if is_conflict(&error) && prepare.envelope == Envelope::Upsert => {
                 prepare.piece_size().narrow(count, prepare.traffic());
                 if count > 1 {
                     return Ok(false);
@@ -344,7 +349,7 @@ impl<S: Sink> Delivery<'_, S> {
                     );
                 }
                 let refusal = |_| Some(Some(Refusal::Failed(error.clone())));
-                self.record(batch, &rows, false, refusal);
+                self.record(&rows, false, refusal);
             }
             Err(error) => return Err(error.into()),
         }
@@ -359,7 +364,6 @@ impl<S: Sink> Delivery<'_, S> {
     /// it was delivered, or `Some(None)` if it has become a dead letter.
     fn record(
         &mut self,
-        batch: &BatchReader,
         rows: &Rows,
         all_delivered: bool,
         refusal_of: impl Fn(u64) -> Option<Option<Refusal>>,
@@ -390,19 +394,6 @@ impl<S: Sink> Delivery<'_, S> {
             }
             match refusal {
                 Some(Some(refusal)) => {
-                    // Unrelated views often have equal keys, so the delete is not held back.
-                    if queued.is_none()
-                        && !prepare.mode.shares_target()
-                        && batch.is_put_elsewhere(chunk, row)
-                        && !(settled.retries.rows()).any(|row| batch.is_put_elsewhere(row, 0))
-                    {
-                        tracing::warn!(
-                            sink_id = self.sink_id,
-                            "a refused delete is tried again after another view's put of the same \
-                             key; if both views write to one collection, it removes that record, so \
-                             stop the sink, set `target.other_rows = \"keep\"`, and run `resnapshot`"
-                        );
-                    }
                     let retry = Retry {
                         position,
                         row: select(chunk, row..row + 1),

@@ -44,6 +44,8 @@ impl Ledger {
             self.replayed = self.last_changes(write).await?;
             return self.record_doubts(write).await;
         }
+        let now = self.log.manifest.next_sequence();
+        self.command_start.get_or_insert(now);
         self.migrate(&write.views).await.map(drop)
     }
 

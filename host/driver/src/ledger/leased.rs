@@ -3,13 +3,17 @@
 //! sent.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 
 use mz_sink_protocol::chunk::Chunk;
 use mz_sink_protocol::delivery::PieceOutcome;
-use mz_sink_protocol::ledger::{Layout, Manifest, RowCodec, Run, RunBuilder, Table, Version};
+use mz_sink_protocol::ledger::{
+    Layout, Manifest, Overtaken, RowCodec, Run, RunBuilder, Table, Version,
+};
 use mz_sink_protocol::types::{Op, Timestamp, View};
 
+use super::overtaken::LateDeletes;
 use super::{Error, Ledger};
 
 /// The number of runs in a table above which they are merged before the batch has committed.
@@ -21,6 +25,9 @@ pub(crate) struct Marks {
     runs: BTreeMap<String, Run>,
     /// The time of the first row's entry. Each further row has the next one.
     first: Timestamp,
+    late_deletes: LateDeletes,
+    /// The puts that were overtaken before this piece.
+    overtaken: Option<Overtaken>,
 }
 
 impl Ledger {
@@ -39,12 +46,13 @@ impl Ledger {
         RowCodec::new(view, &layout, self.log.manifest.seed)
     }
 
-    /// Durably marks the keys of `chunks` as in doubt, and stores all earlier confirmations with the
-    /// batch's `progress`.
+    /// Durably marks the keys of `chunks` as in doubt, with the puts that their `late_deletes` overtake.
+    /// Also stores all earlier confirmations, and the batch's `progress`.
     pub(crate) async fn mark(
         &mut self,
         views: &[View],
         chunks: &[Arc<Chunk>],
+        late_deletes: LateDeletes,
         progress: (u64, u64),
     ) -> Result<Marks, Error> {
         let tables = self.log.manifest.tables.values();
@@ -90,8 +98,21 @@ impl Ledger {
         }
         let listed = marks.values().map(|run| run.bytes).sum();
         self.set_progress(progress);
+        let overtaken = self.log.manifest.overtaken.clone();
+        for (index, refused_at) in &late_deletes {
+            self.overtake(*refused_at..first + index);
+        }
         self.log.publish(listed, true).await?;
-        Ok(Marks { runs: marks, first })
+        Ok(Marks {
+            runs: marks,
+            first,
+            late_deletes,
+            overtaken,
+        })
+    }
+
+    fn overtake(&mut self, times: Range<Timestamp>) {
+        self.log.manifest.overtake(times, self.pending.is_some());
     }
 
     /// Records the `outcome` of a piece in memory. `rejected` has the indexes of its rejected rows, in
@@ -104,6 +125,14 @@ impl Ledger {
         is_retry: bool,
     ) -> Result<(), Error> {
         let is_shared = self.mode.shares_target();
+        let may_have_applied =
+            |index: u64| outcome.may_have_applied(rejected.binary_search(&index).is_ok());
+        self.log.manifest.overtaken = marks.overtaken;
+        for (index, refused_at) in &marks.late_deletes {
+            if may_have_applied(*index) {
+                self.overtake(*refused_at..marks.first + index);
+            }
+        }
         // Unlike new entries, a mark shows a later worker which rows were sent.
         let keeps_mark = match outcome {
             PieceOutcome::Throttled => !is_shared && !is_retry,
@@ -122,8 +151,13 @@ impl Ledger {
                 let earlier = if is_shared { &runs[..] } else { &[] };
                 let earlier = self.log.look_up(earlier, &keys).await?;
                 for ((key, sent), earlier) in keys.iter().zip(versions).zip(earlier) {
+                    let index = sent.time - marks.first;
+                    // The entry of a late delete keeps the time of its first refusal.
+                    if marks.late_deletes.contains_key(&index) && !may_have_applied(index) {
+                        continue;
+                    }
                     let is_own = !is_shared || earlier.is_own(true);
-                    let is_rejected = rejected.binary_search(&(sent.time - marks.first)).is_ok()
+                    let is_rejected = rejected.binary_search(&index).is_ok()
                         || (is_retry && is_own && outcome == PieceOutcome::Failed);
                     // An earlier put may have arrived, unless the target rejects that same row.
                     let ends_doubt = if is_rejected {

@@ -119,6 +119,7 @@ impl Log {
     pub(super) async fn clear(&mut self, keeps: impl Fn(&str) -> bool) -> Result<(), Error> {
         self.manifest.tags.clear();
         (self.manifest.load, self.manifest.progress) = (None, None);
+        self.manifest.overtaken = None;
         self.manifest.tables.retain(|name, _| keeps(name));
         if self.manifest.tables.is_empty() {
             (self.manifest.latest, self.manifest.sequence) = (0, None);

@@ -31,7 +31,9 @@ impl Ledger {
             let (key, version, (chunk, row)) = (&keys[index], versions[index], rows[index]);
             let letters = (self.pending.iter()).find_map(|it| it.letters.get(chunk.view as usize));
             let change = Manifest::conflict_key(chunk.view, key, version.state);
+            let newest = entries.newest();
             let record = KeyRecord {
+                is_overtaken: newest.is_some_and(|entry| self.log.manifest.is_overtaken(entry)),
                 entries,
                 letter: letters.and_then(|letters| letters.find(key, view, chunk, row)),
                 conflict: self.log.manifest.conflict_times.get(&change).copied(),

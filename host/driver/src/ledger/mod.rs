@@ -21,6 +21,7 @@ mod log;
 mod lookup;
 mod memory;
 mod options;
+mod overtaken;
 mod own_keys;
 mod pending;
 mod progress;
@@ -42,10 +43,11 @@ use mz_sink_protocol::ledger::{self, Corrupt, Manifest, Mode, Plan, Report, Stat
 use mz_sink_protocol::owner::Stamp;
 use mz_sink_protocol::recovery::{Keyword, SinkSpec};
 use mz_sink_protocol::session::{SessionConfig, Write};
-use mz_sink_protocol::types::Envelope;
+use mz_sink_protocol::types::{Envelope, Timestamp};
 
 pub use memory::MemoryLedger;
 pub use options::{LedgerOptions, ReadDeadLetters};
+pub(crate) use overtaken::LateDeletes;
 pub(crate) use spool::is_spooled;
 pub use store::{LedgerStore, StoreError, StoreFuture, StoredManifest, Update};
 pub(crate) use tee::Tee;
@@ -119,6 +121,10 @@ pub(crate) struct Ledger {
     inspected_tables: BTreeMap<String, Table>,
     /// The id of the unfinished load that the ledger described at the last inspection.
     inspected_load: Option<String>,
+    /// Whether the last inspection found a valid ledger whose overtaken puts need a resync.
+    needs_resync: bool,
+    /// The ledger's time at the first write of an operator's command.
+    command_start: Option<Timestamp>,
     dead_letters: ReadDeadLetters,
     pub(crate) sink_id: String,
     envelope: Envelope,
@@ -156,6 +162,8 @@ impl Ledger {
             inspected_tag: None,
             inspected_tables: BTreeMap::new(),
             inspected_load: None,
+            needs_resync: false,
+            command_start: None,
             dead_letters: options.dead_letters,
             sink_id: config.sink_id.clone(),
             envelope: config.envelope,
@@ -198,6 +206,7 @@ impl Ledger {
     /// nothing, so a standby does not disturb the active worker.
     pub(crate) async fn inspect(&mut self, stored: Option<&str>) -> Result<Status, SinkError> {
         self.observe(stored).await;
+        self.needs_resync = false;
         if self.pending.is_none() {
             // Force a reload, because an operator's command may have updated the ledger meanwhile.
             self.log.release();
@@ -222,6 +231,7 @@ impl Ledger {
         if manifest.belongs_to(tag.as_deref()) {
             self.lacks_stamp = manifest.stamp != self.log.stamp;
             let latest = manifest.latest;
+            self.needs_resync = manifest.overtaken.is_some_and(|puts| puts.needs_resync);
             self.inspected_tables = manifest.tables;
             return Ok(Status::Valid { latest });
         }

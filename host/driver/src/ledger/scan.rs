@@ -75,7 +75,8 @@ impl Scan {
             if let Some(version) = cursor.version {
                 let is_confirmed = cursor.run.confirmed;
                 self.stored.push((version, is_confirmed));
-                self.versions.push(if is_confirmed {
+                let is_certain = is_confirmed && !log.manifest.is_overtaken(version);
+                self.versions.push(if is_certain {
                     version
                 } else {
                     version.unconfirmed()

@@ -41,6 +41,8 @@ pub(super) struct LedgerState {
     opened: Option<Status>,
     /// The views with rows that were delivered before a column was added.
     added_columns: BTreeSet<u32>,
+    /// The views with committed puts that a late delete may have undone.
+    overtaken: BTreeSet<u32>,
     /// The id of the unfinished load that the ledger described when the sink was last opened.
     loading: Option<String>,
     /// The ledger tag in the stored checkpoint.
@@ -78,6 +80,11 @@ impl Writer {
             return Vec::new();
         }
         let views = self.ledger.added_columns.iter();
+        views.map(|view| *view as usize).collect()
+    }
+
+    pub(in crate::session) fn views_with_overtaken_puts(&self) -> Vec<usize> {
+        let views = self.ledger.overtaken.iter();
         views.map(|view| *view as usize).collect()
     }
 
@@ -254,6 +261,7 @@ impl Writer {
         for view in &in_flight.info.snapshot_of {
             self.annotations.load = None;
             self.ledger.added_columns.remove(view);
+            self.ledger.overtaken.remove(view);
             self.ledger.resyncing.remove(&(*view as usize));
         }
         if let Some(prepared) = in_flight.prepared {
@@ -288,6 +296,7 @@ impl Writer {
         match report {
             Report::Opened(status) => self.ledger.opened = Some(status),
             Report::AddedColumns(views) => self.ledger.added_columns = views,
+            Report::Overtaken(views) => self.ledger.overtaken = views,
             Report::Loading(id) => self.ledger.loading = id,
             // A write that advances with each attempt will finish, however often it fails.
             Report::Advanced => self.retries.reset(),

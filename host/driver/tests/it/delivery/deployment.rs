@@ -109,6 +109,8 @@ pub struct Deployment {
     pub settings: Value,
     /// Whether the sink asks for only the last change of each key.
     pub is_netted: bool,
+    /// Whether the workers keep a ledger.
+    pub keeps_ledger: bool,
     /// Whether all workers have the same state directory, and so see each other's renewals.
     pub shares_renewals: bool,
     pub progress: Arc<Progress>,
@@ -126,6 +128,7 @@ impl Deployment {
             component: "sha256:00",
             settings: json!({}),
             is_netted: !mode.sends_events(),
+            keeps_ledger: true,
             shares_renewals: true,
             progress: Arc::default(),
             model: Model {
@@ -188,6 +191,22 @@ impl Deployment {
         assert!(self.ledger.clone().commit(update).await.unwrap());
     }
 
+    /// Removes what release 0.1.9 does not store in the checkpoint.
+    pub fn downgrade_checkpoint(&self) {
+        let checkpoint = &mut self.service().checkpoint;
+        let mut found = Checkpoint::parse(checkpoint.as_ref().unwrap(), "s").unwrap();
+        let member = r#""has_put_all_keys":true,"#;
+        assert!(found.nonce.contains(member), "{}", found.nonce);
+        found.nonce = found.nonce.replace(member, "");
+        *checkpoint = found.encode().ok();
+    }
+
+    /// Removes the ledger and the dead letters.
+    pub fn lose_local_state(&mut self) {
+        self.ledger = MemoryLedger::default();
+        self.letters = Arc::default();
+    }
+
     /// Records a gap in the checkpoint, which the next worker closes with a resync.
     pub fn announce_resync(&self) {
         let checkpoint = &mut self.service().checkpoint;
@@ -242,7 +261,11 @@ impl Deployment {
         };
         let settings = Settings {
             objects: vec![ObjectRef::Named(view.object.clone())],
-            resync: Resync::Always,
+            resync: if self.keeps_ledger {
+                Resync::Always
+            } else {
+                Resync::Never
+            },
             schema,
             ..Settings::default()
         };
@@ -319,7 +342,7 @@ impl Deployment {
         ledger.dead_letters =
             Box::new(move || Ok(Letters::parse(&letters.0.lock().unwrap()).unwrap().entries));
         let services = Services {
-            ledger: Some(ledger),
+            ledger: self.keeps_ledger.then_some(ledger),
             ..Services::default()
         };
         let (_shutdown, shutdown) = tokio::sync::watch::channel(false);

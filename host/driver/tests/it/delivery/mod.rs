@@ -3,6 +3,8 @@
 
 mod deployment;
 mod interruptions;
+mod late_deletes;
+mod rebuilds;
 mod refusals;
 mod source;
 mod takeover;

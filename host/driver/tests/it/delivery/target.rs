@@ -1,5 +1,6 @@
 //! A service with a quota, and a sink for it in each delivery mode.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -61,6 +62,12 @@ pub struct Service {
     pub conflicts: u32,
     /// Whether the ids `2n` and `2n + 1` name one record, like two spellings of a key.
     pub folds_keys: bool,
+    /// Whether a put takes over the record that has its value.
+    pub merges_by_value: bool,
+    /// The id to which each merged record's former id leads.
+    pub aliases: BTreeMap<u64, u64>,
+    /// Whether the sink rejects every delete as a conflict.
+    pub rejects_deletes: bool,
     /// The sink rejects the rows whose value begins with one of these categories.
     pub rejects: Vec<&'static str>,
     pub requests_left: u64,
@@ -79,6 +86,12 @@ pub struct Service {
 impl Service {
     pub fn record_of(&self, id: u64) -> u64 {
         if self.folds_keys { id & !1 } else { id }
+    }
+
+    /// Returns how many puts of `id` the service has accepted.
+    pub fn puts_of(&self, id: u64) -> usize {
+        let is_put = |row: &&Received| row.change.0 == id && row.change.1.is_some();
+        self.received.iter().filter(is_put).count()
     }
 
     /// Applies a change, unless it returns the category with which the sink rejects it.
@@ -105,8 +118,15 @@ impl Service {
                         OnDuplicate::Conflict => Ok(Some("conflict")),
                     };
                 }
+                if self.merges_by_value {
+                    let merged = self
+                        .rows
+                        .extract_if(.., |old, row| *old != id && row == value);
+                    self.aliases.extend(merged.map(|(old, _)| (old, id)));
+                }
                 self.rows.insert(id, value.clone());
             }
+            None if self.rejects_deletes => return Ok(Some("conflict")),
             None if self
                 .rows
                 .values()
@@ -114,7 +134,7 @@ impl Service {
             {
                 return Err(SinkError::Permanent(failure("status-409")));
             }
-            None => drop(self.rows.remove(&id)),
+            None => drop(self.rows.remove(&self.aliases.remove(&id).unwrap_or(id))),
         }
         self.received.push(received);
         Ok(None)

@@ -7,6 +7,20 @@ use super::{Fixture, KEEP};
 
 const REPLAY: &str = "dlq replay --all --yes --other-rows keep";
 
+const SENT_AGAIN: &str = "the puts since its refusal are sent again";
+
+/// Returns a loaded target that merges records by their values, and the command that has loaded it.
+async fn merging(other_rows: &str) -> (Fixture, String) {
+    let fixture = Fixture::new(Quirks {
+        merges_by: Some("v"),
+        ..Quirks::default()
+    })
+    .await;
+    let run = format!("run --once --other-rows {other_rows} --set verify.on_start=false");
+    fixture.run(&run).await.assert(0, &[]);
+    (fixture, run)
+}
+
 /// A fixture whose target rejects the row `c` of its view.
 async fn with_rejected_row() -> Fixture {
     let fixture = Fixture::new(Quirks {
@@ -160,19 +174,14 @@ async fn a_missing_or_outdated_ledger_proves_nothing() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the test components"]
-async fn a_ledger_that_is_rebuilt_without_dead_letters_warns_and_its_advice_protects_a_record() {
+async fn a_ledger_that_is_lost_with_its_dead_letters_claims_no_refused_key() {
     let fixture = with_rejected_row().await;
-    let remove_ledger = || std::fs::remove_file(fixture.world.file("ledger")).unwrap();
     fixture.add_foreign("main", "c");
     let discard = "dlq discard --all --yes --other-rows keep";
     fixture.run(discard).await.assert(0, &[]);
-    remove_ledger();
-    fixture.run(KEEP).await.assert(0, &["remove its ledger"]);
-
-    remove_ledger();
-    let resnapshot = "resnapshot --yes --other-rows keep";
-    fixture.run(resnapshot).await.assert(0, &[]);
-    fixture.run(KEEP).await.assert(0, &[]);
+    std::fs::remove_file(fixture.world.file("ledger")).unwrap();
+    fixture.kill_in_snapshot(KEEP).await;
+    fixture.run(KEEP).await.assert(0, &["dead letters"]);
     fixture.sql("DELETE FROM t WHERE k <> 'b'").await;
     fixture.run(KEEP).await.assert(0, &[]);
     assert_eq!(fixture.keys("main"), "b c");
@@ -194,60 +203,46 @@ async fn a_second_record_with_a_key_of_the_view_fails_verify() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the test components"]
-async fn a_delete_with_a_conflict_lets_other_puts_pass_but_not_its_new_spelling() {
+async fn a_ledger_is_rebuilt_without_a_request_if_no_put_was_refused() {
     let fixture = Fixture::new(Quirks::default()).await;
     fixture.run(KEEP).await.assert_clean();
-    fixture.sql("UPDATE t SET k = 'c' WHERE k = 'a'").await;
-    fixture.fail_writes(1, 409, None);
-    fixture.run(KEEP).await.assert(0, &["met a conflict"]);
-    assert_eq!(fixture.keys("main"), "b c");
+    std::fs::remove_file(fixture.world.file("ledger")).unwrap();
+    fixture.fail_writes(1, 422, None);
+    fixture
+        .run(KEEP)
+        .await
+        .assert(0, &["the ledger is rebuilt"]);
+    fixture.server.clear_faults();
+    fixture.sql("DELETE FROM t WHERE k = 'a'").await;
+    fixture.run(KEEP).await.assert_clean();
+    assert_eq!(fixture.keys("main"), "b");
+}
 
-    for (old, new) in [("b", "B"), ("B", "B-"), ("B-", "Ḃ")] {
-        let rename = format!("UPDATE t SET k = '{new}' WHERE k = '{old}'");
-        fixture.sql(&rename).await;
-        let before = fixture.keys("main");
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
+async fn a_row_that_moves_between_two_views_of_one_collection_survives_a_late_delete() {
+    for mode in ["keep", "replace"] {
+        let fixture = Fixture::new(Quirks {
+            single_index: Some("t"),
+            ..Quirks::default()
+        })
+        .await;
+        fixture.configure(&["t", "u"]);
+        let run = format!("run --once --other-rows {mode} --set verify.on_start=false");
+        fixture.run(&run).await.assert(0, &[]);
+        fixture.sql("DELETE FROM t WHERE k = 'a'").await;
+        fixture.sql("INSERT INTO u VALUES ('a', 'moved')").await;
         fixture.fail_writes(1, 409, None);
-        fixture.run(KEEP).await.assert(1, &["409"]);
-        assert_eq!(fixture.keys("main"), before);
-        fixture.run(KEEP).await.assert(0, &[]);
-        let mut expected = [new, "c"];
-        expected.sort_unstable();
-        assert_eq!(fixture.keys("main"), expected.join(" "));
+        fixture.run(&run).await.assert(0, &[SENT_AGAIN]);
+        assert_eq!(fixture.keys("main"), "a b", "{mode}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the test components"]
-async fn a_delete_with_a_conflict_never_follows_the_put_of_its_key_in_another_view() {
-    let fixture = Fixture::new(Quirks {
-        single_index: Some("t"),
-        ..Quirks::default()
-    })
-    .await;
-    fixture.configure(&["t", "u"]);
-    fixture.sql("INSERT INTO t VALUES ('c', 'three')").await;
-    let run = format!("{KEEP} --set verify.on_start=false");
-    fixture.run(&run).await.assert(0, &[]);
-    fixture.sql("DELETE FROM t WHERE k = 'a'").await;
-    fixture.sql("INSERT INTO u VALUES ('a', 'moved')").await;
-    fixture.fail_writes(1, 409, None);
-    fixture.run(&run).await.assert(1, &["409"]);
-    fixture.run(&run).await.assert(0, &[]);
-    assert_eq!(fixture.keys("main"), "a b c");
-
-    // Another delete may end the conflict, as that of a child does for its parent.
-    fixture.sql("DELETE FROM t").await;
-    fixture.sql("INSERT INTO u VALUES ('b', 'moved')").await;
-    fixture.fail_writes(1, 409, None);
-    fixture.run(&run).await.assert(0, &["met a conflict"]);
-    assert_eq!(fixture.keys("main"), "a b");
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs the test components"]
 async fn a_moved_row_survives_a_crash_between_two_conflicts() {
-    // The crash hits the other delete, the retried one, or the first put.
-    for writes_before_crash in 0..3 {
+    // The crash hits the other delete, a put, or the retried delete.
+    for writes_before_crash in 0..4 {
         let fixture = Fixture::new(Quirks {
             single_index: Some("t"),
             ..Quirks::default()
@@ -278,97 +273,66 @@ async fn a_moved_row_survives_a_crash_between_two_conflicts() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the test components"]
-async fn without_keep_a_late_delete_of_a_moved_row_warns_once_and_its_advice_restores_the_row() {
-    const WARNING: &str = "another view's put of the same key";
-    let fixture = Fixture::new(Quirks {
-        single_index: Some("t"),
-        ..Quirks::default()
-    })
-    .await;
-    fixture.configure(&["t", "u"]);
-    fixture.sql("INSERT INTO t VALUES ('c', 'three')").await;
-    let run = "run --once --set verify.on_start=false";
-    fixture.run(run).await.assert(0, &[]);
-    fixture.sql("DELETE FROM t WHERE k = 'c'").await;
-    fixture.sql("INSERT INTO u VALUES ('d', 'new')").await;
-    fixture.fail_writes(1, 409, None);
-    let unrelated = fixture.run(run).await;
-    unrelated.assert(0, &["met a conflict", "after the others sink_id=s"]);
-    assert!(!unrelated.says(WARNING), "{}", unrelated.output);
-
-    fixture.sql("DELETE FROM t").await;
-    fixture
-        .sql("INSERT INTO u VALUES ('a', 'moved'), ('b', 'moved')")
-        .await;
-    fixture.fail_writes(2, 409, None);
-    let moved = fixture.run(run).await;
-    moved.assert(0, &["and run `resnapshot` sink_id=s"]);
-    assert_eq!(moved.output.matches(WARNING).count(), 1, "{}", moved.output);
-
-    let resnapshot = fixture.run("resnapshot --yes --other-rows keep").await;
-    resnapshot.assert(0, &[]);
-    let shared = format!("{run} --other-rows keep");
-    fixture.run(&shared).await.assert(0, &[]);
-    assert_eq!(fixture.keys("main"), "a b d");
-}
-
-const LATE_DELETE: &str = "a refused delete is sent again out of order";
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs the test components"]
-async fn a_late_delete_warns_once_and_its_advice_restores_a_merged_record() {
-    for (mode, advice, is_restarted) in [
-        ("keep", "verify --repair", false),
-        ("keep", "resnapshot", true),
-        ("replace", "verify --repair", true),
-        ("replace", "resnapshot", false),
-    ] {
-        let fixture = Fixture::new(Quirks {
-            merges_by: Some("v"),
-            ..Quirks::default()
-        })
-        .await;
-        let run = format!("run --once --other-rows {mode} --set verify.on_start=false");
-        fixture.run(&run).await.assert(0, &[]);
-        fixture.sql("DELETE FROM t WHERE k = 'a'").await;
-        fixture.fail_writes(1, 409, None);
-        if is_restarted {
-            // The ledger remembers the conflict, so the next run sends the put first.
-            fixture.run(&run).await.assert(1, &["409"]);
+async fn a_late_delete_leaves_the_record_that_a_put_has_taken_over() {
+    for mode in ["keep", "replace"] {
+        for is_restarted in [false, true] {
+            let (fixture, run) = merging(mode).await;
+            fixture.sql("DELETE FROM t WHERE k = 'a'").await;
+            fixture.fail_writes(1, 409, None);
+            if is_restarted {
+                // The ledger remembers the conflict, so the next run sends the put first.
+                fixture.run(&run).await.assert(1, &["409"]);
+            }
+            fixture.sql("INSERT INTO t VALUES ('c', 'one')").await;
+            let late = fixture.run(&run).await.assert_clean();
+            assert!(late.contains(SENT_AGAIN), "{mode}: {late}");
+            assert_eq!(fixture.keys("main"), "b c", "{mode}: {late}");
         }
-        fixture.sql("INSERT INTO t VALUES ('c', 'one')").await;
-        let late = fixture.run(&run).await.assert_clean();
-        assert_eq!(late.matches(LATE_DELETE).count(), 1, "{mode}: {late}");
-        assert!(late.contains("`resnapshot` sink_id=s\n"), "{late}");
-        assert_eq!(fixture.keys("main"), "b", "{mode}: {late}");
-
-        fixture.tick().await;
-        fixture.run(&run).await.assert(0, &[]);
-        let advice = format!("{advice} --yes --other-rows {mode}");
-        fixture.run(&advice).await.assert(0, &[]);
-        fixture.run(&run).await.assert(0, &[]);
-        assert_eq!(fixture.keys("main"), "b c", "{advice}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the test components"]
-async fn a_retried_put_or_a_batch_of_deletes_gets_no_warning_of_a_late_delete() {
-    let fixture = Fixture::new(Quirks::default()).await;
-    fixture.run(KEEP).await.assert_clean();
-    for (change, keys) in [("UPDATE t SET v = 'new'", "a b"), ("DELETE FROM t", "")] {
-        fixture.sql(change).await;
+async fn a_merged_record_survives_a_crash_at_its_late_delete() {
+    for loses_history in [false, true] {
+        let (fixture, run) = merging("keep").await;
+        fixture.sql("UPDATE t SET k = 'c' WHERE k = 'a'").await;
         fixture.fail_writes(1, 409, None);
-        let retried = fixture.run(KEEP).await;
-        retried.assert(0, &[]);
-        assert!(!retried.says(LATE_DELETE), "{}", retried.output);
-        assert_eq!(fixture.keys("main"), keys);
+        fixture.hold_write_after(1);
+        fixture.kill_at_held_write(&run).await;
+        assert_eq!(fixture.keys("main"), "b");
+        if loses_history {
+            fixture.lose_history().await;
+        }
+        fixture.run(&run).await.assert(0, &[]);
+        assert_eq!(fixture.keys("main"), "b c");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the test components"]
-async fn a_late_delete_warns_in_a_resync_that_omits_the_put_before_a_crash() {
+async fn a_late_delete_of_a_repair_leaves_the_repaired_record() {
+    let (fixture, run) = merging("replace").await;
+    fixture.tick().await;
+    fixture.run(&run).await.assert(0, &[]);
+    fixture.indexes.edit("main", "t", |documents| {
+        documents.retain(|_, row| row["k"] != "a");
+    });
+    let extra = json!({ "k": "x", "v": "one" });
+    fixture.indexes.insert("main", "t", "k", extra);
+    fixture.fail_writes(1, 409, None);
+    let repair = fixture
+        .run("verify --repair --yes --other-rows replace")
+        .await;
+    repair.assert(0, &[]);
+    assert_eq!(fixture.keys("main"), "a b");
+    let next = fixture.run(&run).await;
+    assert!(!next.says("resync"), "{}", next.output);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
+async fn a_resync_repeats_the_put_that_was_confirmed_before_a_crash() {
     let fixture = Fixture::new(Quirks {
         merges_by: Some("v"),
         ..Quirks::default()
@@ -376,7 +340,7 @@ async fn a_late_delete_warns_in_a_resync_that_omits_the_put_before_a_crash() {
     .await;
     fixture.configure(&["t", "u"]);
     fixture.sql("INSERT INTO u VALUES ('d', 'other')").await;
-    let run = "run --once --set verify.on_start=false";
+    let run = "run --once --other-rows replace --set verify.on_start=false";
     fixture.run(run).await.assert(0, &[]);
     fixture.sql("UPDATE t SET k = 'c' WHERE k = 'a'").await;
     fixture.sql("DELETE FROM u").await;
@@ -387,6 +351,6 @@ async fn a_late_delete_warns_in_a_resync_that_omits_the_put_before_a_crash() {
     assert_eq!(fixture.keys("main"), "b c");
 
     fixture.lose_history().await;
-    fixture.run(run).await.assert(0, &[LATE_DELETE]);
-    assert_eq!(fixture.keys("main"), "b");
+    fixture.run(run).await.assert(0, &[SENT_AGAIN]);
+    assert_eq!(fixture.keys("main"), "b c");
 }
