@@ -48,6 +48,11 @@ pub fn tag(checkpoint: &str) -> Option<String> {
     Checkpoint::annotations_in(checkpoint).ledger
 }
 
+/// Returns whether an encoded checkpoint records that the target has refused no put.
+pub fn has_put_all_keys(checkpoint: &str) -> bool {
+    Checkpoint::annotations_in(checkpoint).has_put_all_keys
+}
+
 /// Removes the checkpoint's ledger tag, so that no ledger matches the checkpoint.
 pub fn remove_tag(checkpoint: &mut Checkpoint) {
     checkpoint.annotate(|annotations| annotations.ledger = None);
@@ -139,6 +144,9 @@ pub enum Report {
         /// The number of rows of the resynced views that differ from the ledger.
         differing: u64,
     },
+    /// The write has not committed, because the target has refused a put although the next checkpoint
+    /// [denies that](has_put_all_keys). Another attempt continues after the settled rows.
+    PutRefused,
     /// The write was not attempted, for the given reason, and the session must open the sink again.
     Restart(String),
     /// The write was not attempted, for the given reason, and the session must end.

@@ -19,7 +19,7 @@ use std::sync::Arc;
 use mz_sink_protocol::batch::{Access, BatchRows, SinkError};
 use mz_sink_protocol::chunk::Chunk;
 use mz_sink_protocol::delivery::{Origin, Pass, Settled};
-use mz_sink_protocol::ledger::{Plan, Report};
+use mz_sink_protocol::ledger::{self, Plan, Report};
 use mz_sink_protocol::release::CHUNK_BYTES;
 use mz_sink_protocol::session::{SessionError, Write};
 use mz_sink_protocol::types::Timestamp;
@@ -68,6 +68,7 @@ impl<S: Sink> Delivery<'_, S> {
         match (Box::pin(self.send()).await, self.origin) {
             (Ok(()), _) => Ok(()),
             (Err(Error::Sink(error)), _) => Err(error.into()),
+            (Err(Error::PutRefused), _) => Err(WriteError::Ledger(Report::PutRefused)),
             (
                 Err(error),
                 RowOrigin::Batch {
@@ -104,12 +105,14 @@ impl<S: Sink> Delivery<'_, S> {
         let span = tracing::info_span!("write");
         let mut follower = None;
         if is_leased {
+            self.check_refusals()?;
             let sent = self.send_passes(&mut rows).instrument(span.clone()).await;
             if let Some(ledger) = self.piece_ledger() {
                 let progress = rows.progress();
                 ledger.end_pieces(progress, sent.as_ref().err()).await;
             }
             sent?;
+            self.check_refusals()?;
             rows = rows.with_rows(Vec::new(), Vec::new(), None);
         } else {
             if keeps_progress {
@@ -157,6 +160,19 @@ impl<S: Sink> Delivery<'_, S> {
         }
         if let Some(ledger) = self.piece_ledger() {
             ledger.end_overtaking(write);
+        }
+        Ok(())
+    }
+
+    /// Fails if a batch's checkpoint would deny that one of its puts was refused. A command needs no
+    /// check, because the checkpoint covers the earlier puts of its keys.
+    fn check_refusals(&self) -> Result<(), Error> {
+        let is_batch = matches!(self.origin, RowOrigin::Batch { .. });
+        if is_batch
+            && self.prepare.settled().has_refused_put
+            && ledger::has_put_all_keys(&self.write.next)
+        {
+            return Err(Error::PutRefused);
         }
         Ok(())
     }

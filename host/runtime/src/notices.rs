@@ -223,6 +223,11 @@ pub fn logger(
                 tracing::info!(%sink_id, %object, "slicing by hash, because {}", one_line(reason));
             }
         },
+        Notice::PuttingRowsAgain => tracing::info!(
+            %sink_id,
+            "putting every row again to learn which keys are this sink's, because the checkpoint \
+             does not show that the target has accepted every put"
+        ),
         Notice::RebuildingLedger => {
             tracing::info!(%sink_id, "rebuilding the ledger; delivery waits until it finishes");
         }

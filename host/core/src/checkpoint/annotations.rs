@@ -66,6 +66,11 @@ pub struct Annotations {
     /// ledger support drop the tag, which invalidates the ledger.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) ledger: Option<String>,
+    /// Whether a shared target has accepted a put of every key that the views have at the frontier,
+    /// because none was refused or skipped since their last snapshot or resync. Releases up to 0.1.9
+    /// do not record that, so their checkpoints prove nothing.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) has_put_all_keys: bool,
     /// The id of the [load](crate::ledger::Load) that may have begun but has not been committed.
     /// Releases that cannot continue a load drop the id, so that the load starts again.
     #[serde(skip_serializing_if = "Option::is_none")]

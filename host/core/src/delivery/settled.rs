@@ -94,6 +94,8 @@ pub struct Settled {
     /// The refused rows that get another attempt. They are hidden, although they are not settled.
     pub retries: RetryQueue,
     pub pass: Pass,
+    /// Whether a put of a leased sink's batch has a dead letter.
+    pub has_refused_put: bool,
     /// The number of rows that a leased sink has rejected in this batch.
     pub rejections: u64,
     /// The number of rows at the end of the batch that an earlier worker has seen refused.

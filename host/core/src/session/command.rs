@@ -404,6 +404,8 @@ pub enum Notice {
     /// All views are read to rebuild the ledger. Internal.
     #[doc(hidden)]
     RebuildingLedger,
+    /// A snapshot replaces the lost ledger of a shared target, because a put may have been refused.
+    PuttingRowsAgain,
     /// The ledger was rebuilt and matches the target again. Internal.
     #[doc(hidden)]
     LedgerRebuilt,

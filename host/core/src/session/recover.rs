@@ -58,6 +58,9 @@ impl Session {
             };
             self.cx.tell(notice);
         }
+        if skips {
+            self.writer.record_skipped_puts();
+        }
         let (config, cx) = (&self.config, &mut self.cx);
         // Skipping lost history invalidates the ledger only under the diff envelope. The upsert
         // envelope's row digests still describe what was delivered. The diff envelope's row counts
@@ -76,7 +79,11 @@ impl Session {
             && self.writer.is_ready()
             && self.writer.lacks_ledger()
         {
-            self.reader.rebuild_ledger(committed, &mut self.cx);
+            if self.writer.can_rebuild_ledger() {
+                self.reader.rebuild_ledger(committed, &mut self.cx);
+            } else {
+                self.reader.snapshot_for_ledger(&mut self.cx);
+            }
         }
     }
 

@@ -48,6 +48,8 @@ struct InFlight {
     /// The ledger tag that this write stores in the checkpoint.
     tag: Option<String>,
     plan: Option<Plan>,
+    /// The value of [`Annotations::has_put_all_keys`] that this write stores.
+    has_put_all_keys: bool,
     /// The numbers of rows and bytes that the sink actually received, after the ledger prepared the
     /// batch.
     prepared: Option<(u64, u64)>,

@@ -191,6 +191,13 @@ impl<S: Sink> Delivery<'_, S> {
                         let is_late =
                             matches!(verdict, Verdict::Send(stage, _) if stage != Stage::First);
                         verdicts.push(position, verdict, since);
+                        let has_letter = matches!(
+                            verdict,
+                            Verdict::Rejected | Verdict::Send(Stage::DeadLetter, _)
+                        );
+                        if has_letter && chunk.op(row) == Op::Put {
+                            self.prepare.settled().has_refused_put = true;
+                        }
                         let leads = chunk.op(row) == Op::Delete && mode.shares_target() && !is_late;
                         verdicts.leading_deletes += u64::from(leads);
                         match (verdict, &self.ledger, &self.prepare.open_letters) {

@@ -269,7 +269,9 @@ impl<S: Sink> Delivery<'_, S> {
                     continue;
                 }
             }
-            self.prepare.settled().insert(position..position + 1);
+            let mut settled = self.prepare.settled();
+            settled.has_refused_put |= row.op(0) == Op::Put;
+            settled.insert(position..position + 1);
         }
         batch.report_progress();
         failure.map_or(Ok(()), |error| Err(error.into()))
@@ -402,7 +404,7 @@ impl<S: Sink> Delivery<'_, S> {
                     settled.retries.push(key, retry);
                     continue;
                 }
-                Some(None) => {}
+                Some(None) => settled.has_refused_put |= chunk.op(row) == Op::Put,
                 None => {
                     let after = chunk.timestamps[row].saturating_add(1);
                     (letters.iter()).for_each(|letters| letters.close(view, chunk, row, after));

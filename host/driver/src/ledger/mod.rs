@@ -78,6 +78,8 @@ pub(crate) enum Error {
     Spill(String),
     #[error("the ledger cannot be updated, because the dead letters cannot be read: {0}")]
     DeadLetters(String),
+    #[error("the next checkpoint must record that a put was refused")]
+    PutRefused,
 }
 
 const MISMATCHED: Error = Error::Outdated("the ledger no longer matches the checkpoint");

@@ -312,23 +312,13 @@ impl Ledger {
             };
             if self.envelope == Envelope::Upsert {
                 let letters = letters_of(&self.dead_letters, view)?;
-                if self.mode.shares_target() {
-                    let (sink_id, view) = (&self.sink_id, &view.name);
+                if self.mode.shares_target() && !letters.is_empty() {
                     tracing::warn!(
-                        %sink_id,
-                        %view,
-                        "the rebuilt ledger takes each key of the view without a dead letter for this \
-                         sink's. If dead letters were lost or discarded, their keys may be another \
-                         writer's: stop the sink, remove its ledger, and run `mz-wasm-sink resnapshot`"
+                        sink_id = %self.sink_id,
+                        view = %view.name,
+                        "possible leftovers: the rebuilt ledger does not show whether the keys of dead \
+                         letters were ever put, so they get no deletes until a put succeeds"
                     );
-                    if !letters.is_empty() {
-                        tracing::warn!(
-                            %sink_id,
-                            %view,
-                            "possible leftovers: the rebuilt ledger does not show whether the keys of dead \
-                             letters were ever put, so they get no deletes until a put succeeds"
-                        );
-                    }
                 }
                 let key_of = |letter| key_of(letter, view, &codec);
                 for key in letters.iter().filter_map(key_of) {

@@ -72,6 +72,20 @@ impl Reader {
         }
     }
 
+    /// Takes a snapshot of all views instead of a rebuild, so that the new ledger has only the keys
+    /// whose puts the target accepts. The caller must ensure that no write is in flight.
+    pub(in crate::session) fn snapshot_for_ledger(&mut self, cx: &mut Context) {
+        // A snapshot reads the present, which may be beyond `up_to`.
+        if !self.is_following() || self.config.up_to.is_some() {
+            return;
+        }
+        cx.tell(Notice::PuttingRowsAgain);
+        for view in 0..self.streams.len() {
+            self.expired.add_snapshot(view);
+        }
+        self.reconnect(cx);
+    }
+
     /// Returns whether a commit up to `closed` would let the ledger rebuild begin.
     pub(in crate::session) fn unblocks_rebuild(&self, closed: Frontier) -> bool {
         self.side.is_holding() && self.rebuild.held.is_some_and(|held| held < closed)

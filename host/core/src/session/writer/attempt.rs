@@ -40,6 +40,10 @@ impl Writer {
         let mut in_flight = self.in_flight(Purpose::Batch, info, Some(taken.upper));
         in_flight.segments = taken.segments;
         in_flight.gap = self.gap(&in_flight, &reload);
+        let has_all_views = in_flight.info.snapshot_of.len() == self.identities.len();
+        in_flight.has_put_all_keys |= has_all_views && !reload.is_rebuild && self.claims_keys();
+        // A snapshot omits the duplicated keys.
+        in_flight.has_put_all_keys &= reload.duplicates.values().all(|keys| keys.0.is_empty());
         in_flight.plan = self.plan_ledger(&in_flight.info, reload);
         if let Some(plan) = &in_flight.plan {
             in_flight.tag = Some(plan.tag.clone());
@@ -203,6 +207,7 @@ impl Writer {
             unknown: None,
             tag: self.ledger.stored_tag.clone(),
             plan: None,
+            has_put_all_keys: self.annotations.has_put_all_keys && self.claims_keys(),
             prepared: None,
             gap: None,
             deferral: None,
@@ -233,6 +238,7 @@ impl Writer {
         }
         self.annotations.resync = self.pending_resyncs(&in_flight.info);
         let mut annotations = self.annotations.clone();
+        annotations.has_put_all_keys = in_flight.has_put_all_keys;
         if !in_flight.info.snapshot_of.is_empty() {
             annotations.load = None;
         }

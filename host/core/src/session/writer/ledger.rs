@@ -72,6 +72,22 @@ impl Writer {
         )
     }
 
+    /// Returns whether the sink needs an entry in the ledger to delete a key.
+    pub(super) fn claims_keys(&self) -> bool {
+        self.spec.mode().shares_target() && !self.spec.declares(Keyword::NeverDeletes)
+    }
+
+    /// Returns whether a rebuilt ledger may list every key of the views. In a shared target, a key
+    /// whose put was refused may be another writer's.
+    pub(in crate::session) fn can_rebuild_ledger(&self) -> bool {
+        !self.claims_keys() || self.annotations.has_put_all_keys
+    }
+
+    /// Records in the next checkpoint that some rows of the views may never be put.
+    pub(in crate::session) fn record_skipped_puts(&mut self) {
+        self.annotations.has_put_all_keys = false;
+    }
+
     /// Returns the views whose added columns may have undelivered values. The result is empty for
     /// an event receiver that stores rows, because such a receiver is resynced as part of the
     /// schema change.
@@ -254,7 +270,8 @@ impl Writer {
         {
             let latest = in_flight.info.upper.saturating_sub(1);
             self.ledger.status = Some(Status::Valid { latest });
-            if plan.mode == Mode::Rebuild {
+            let replaces_rebuild = self.claims_keys() && in_flight.info.committed.is_some();
+            if plan.mode == Mode::Rebuild || replaces_rebuild {
                 cx.tell(Notice::LedgerRebuilt);
             }
         }
@@ -313,6 +330,15 @@ impl Writer {
                         gap.rows = differing;
                     }
                 }
+            }
+            Report::PutRefused => {
+                return match std::mem::replace(&mut self.state, State::Stopped) {
+                    State::Writing(mut in_flight) => {
+                        in_flight.has_put_all_keys = false;
+                        self.send_again(in_flight, cx)
+                    }
+                    other => self.unexpected("PutRefused", other),
+                };
             }
             Report::Restart(why) => {
                 let error = SessionError::Ledger(why);

@@ -240,6 +240,7 @@ impl Writer {
         }
         let snapshots = self.counted_snapshots(&in_flight);
         self.annotations.snapshots.extend(snapshots);
+        self.annotations.has_put_all_keys = in_flight.has_put_all_keys;
         self.ledger_committed(&text, &mut in_flight, cx);
         self.expected = Some(text);
         self.last_commit = cx.now;

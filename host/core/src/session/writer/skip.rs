@@ -70,6 +70,7 @@ impl Writer {
         self.retries.reset();
         in_flight.info = self.empty_batch(info.lower, info.upper);
         in_flight.purpose = Purpose::Skip;
+        in_flight.has_put_all_keys = false;
         // Keep the previous ledger tag. The skipped batch then stays unconfirmed in the ledger,
         // which treats the state of its keys as unknown.
         in_flight.tag.clone_from(&self.ledger.stored_tag);

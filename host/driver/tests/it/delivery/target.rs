@@ -1,6 +1,6 @@
 //! A service with a quota, and a sink for it in each delivery mode.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -253,7 +253,8 @@ impl Sink for Model {
                 };
                 (first + row as u64, change)
             }));
-            if self.mode.is_leased() {
+            let keys = BTreeSet::from_iter(changes.iter().map(|(_, (id, _))| *id));
+            if self.mode.is_leased() && keys.len() == changes.len() {
                 changes.sort_by_key(|(_, (_, value))| value.is_some());
             }
             let mut rejected = Vec::new();
