@@ -84,17 +84,27 @@ pub struct KeyRecord {
     pub letter: Option<Letter>,
     /// When the same operation on the key last met a conflict, if this batch owes it another attempt.
     pub conflict: Option<Timestamp>,
+    /// When the target first refused a delete of the key that has no dead letter yet.
+    pub queued_delete: Option<Timestamp>,
     /// Whether the key's last put is [overtaken](crate::ledger::Overtaken).
     pub is_overtaken: bool,
 }
 
 impl KeyRecord {
-    /// Returns when the target first refused a delete of this key, if that delete is *late*: it was
-    /// refused at or after `since`, or has a dead letter. A late delete overtakes the puts since then.
-    pub fn refused_at(&self, since: Timestamp) -> Option<Timestamp> {
-        let last = self.entries.confirmed()?;
-        let has_letter = self.letter.is_some_and(|letter| letter.has_row);
-        (last.state == State::Rejected && (last.time >= since || has_letter)).then_some(last.time)
+    /// Returns when the target first refused a delete of this key, or `None` if it has not. Such a
+    /// delete is *late*, and overtakes the puts since then. `start` is the time at which the batch or
+    /// the command began.
+    pub fn refused_at(&self, origin: Origin, start: Timestamp) -> Option<Timestamp> {
+        let has_letter =
+            origin == Origin::Replay || self.letter.is_some_and(|letter| letter.has_row);
+        if self.queued_delete.is_some() || !(has_letter || self.conflict.is_some()) {
+            return self.queued_delete;
+        }
+        match self.entries.confirmed() {
+            Some(last) if last.state == State::Rejected => Some(last.time),
+            // A repair has put the key again, or the delete was skipped without an attempt.
+            _ => Some(start),
+        }
     }
 }
 

@@ -64,6 +64,14 @@ fn a_quota_just_above_the_rate_of_change_lets_a_sink_finish() {
 }
 
 #[test]
+fn a_delete_stays_late_if_a_repair_puts_its_key_again() {
+    assert_passes(&[
+        "merging fail resume [] [0=a] [-0 1=a] run run run,quota=2 repair rest",
+        "shared-merging reject resume [1=a] [0=a -1] run run,quota=2 repair rest",
+    ]);
+}
+
+#[test]
 fn a_conflict_is_tried_again_after_a_quota_has_cut_its_retries_short() {
     assert_passes(&[
         "parents reject resume [] [0=a 1=^2 2=^0] run nights=2,changing=0",

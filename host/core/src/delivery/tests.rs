@@ -58,6 +58,7 @@ fn a_row_is_sent_unless_its_record_settles_it() {
         let entries = entries.iter();
         let record = KeyRecord {
             conflict: case.starts_with("conflict").then_some(12),
+            queued_delete: None,
             is_overtaken: case.starts_with("overtaken"),
             entries: Entries(
                 entries

@@ -208,6 +208,10 @@ pub struct Manifest {
     /// time of its last one. See [`Self::conflict_key`].
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub conflict_times: BTreeMap<u64, Timestamp>,
+    /// The refused deletes since `batch_start` that are neither delivered nor dead letters, each with the
+    /// time of its first attempt. See [`Self::conflict_key`].
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub queued_deletes: BTreeMap<u64, Timestamp>,
     /// The puts that must be sent again. They are recorded before the delete that overtakes them is sent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub overtaken: Option<Overtaken>,
@@ -239,6 +243,7 @@ impl Manifest {
             batch_start: None,
             round_start: None,
             conflict_times: BTreeMap::new(),
+            queued_deletes: BTreeMap::new(),
             overtaken: None,
             allowance: None,
         }

@@ -308,6 +308,7 @@ impl<S: Sink> Delivery<'_, S> {
             prepare.settled().pass = Pass::Overtaking;
         }
         if let Some((ledger, marks)) = self.piece_ledger().zip(marks) {
+            ledger.track_deletes(views, &rows.chunks, &marks, outcome, &rejected);
             let rejected = Vec::from_iter(rejected.keys().copied());
             let settling = ledger.settle(marks, outcome, &rejected, rows.is_retry);
             match settling.await {

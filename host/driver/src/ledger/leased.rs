@@ -24,8 +24,8 @@ pub(crate) struct Marks {
     /// The run of each view, by its name.
     runs: BTreeMap<String, Run>,
     /// The time of the first row's entry. Each further row has the next one.
-    first: Timestamp,
-    late_deletes: LateDeletes,
+    pub(super) first: Timestamp,
+    pub(super) late_deletes: LateDeletes,
     /// The puts that were overtaken before this piece.
     overtaken: Option<Overtaken>,
 }
@@ -187,12 +187,18 @@ impl Ledger {
         Ok(())
     }
 
+    /// Returns the [`Manifest::conflict_key`] of a row.
+    pub(super) fn conflict_key(&self, view: &View, chunk: &Chunk, row: usize) -> u64 {
+        let mut codec = self.codec(view);
+        let mut key = Vec::new();
+        codec.key(chunk, row, &mut key);
+        Manifest::conflict_key(chunk.view, &key, codec.version(chunk, row).state)
+    }
+
     /// Records in memory whether the batch owes `row` another attempt after a conflict. Returns
     /// whether it did before.
     pub(crate) fn set_conflict(&mut self, view: &View, row: &Chunk, is_owed: bool) -> bool {
-        let (mut codec, mut key) = (self.codec(view), Vec::new());
-        codec.key(row, 0, &mut key);
-        let change = Manifest::conflict_key(row.view, &key, codec.version(row, 0).state);
+        let change = self.conflict_key(view, row, 0);
         let manifest = &mut self.log.manifest;
         let earlier = match manifest.sequence.filter(|_| is_owed) {
             Some(now) => manifest.conflict_times.insert(change, now),
@@ -205,6 +211,8 @@ impl Ledger {
     /// A conflict whose retries were cut short gets only one more attempt, so that rows which always
     /// conflict cannot use up every quota.
     pub(crate) fn end_rejected(&mut self, view: &View, row: &Chunk, is_cut_short: bool) -> bool {
+        let change = self.conflict_key(view, row, 0);
+        self.log.manifest.queued_deletes.remove(&change);
         if !self.set_conflict(view, row, false) {
             self.set_conflict(view, row, is_cut_short);
             return false;

@@ -10,10 +10,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use mz_sink_protocol::chunk::Chunk;
-use mz_sink_protocol::delivery::Origin;
+use mz_sink_protocol::delivery::{Origin, PieceOutcome, Rejection};
 use mz_sink_protocol::session::Write;
 use mz_sink_protocol::types::{Op, Timestamp, View};
 
+use super::leased::Marks;
 use super::{Error, Ledger};
 
 /// The late deletes of a piece by their indexes in it, each with the time of its first refusal.
@@ -26,7 +27,7 @@ impl Ledger {
         (0..count as u32).collect()
     }
 
-    /// Finds the late deletes in a piece. If it `is_retry`, all of its deletes are late.
+    /// Finds the late deletes in a piece. `is_retry` says whether the piece repeats refused rows.
     pub(crate) async fn late_deletes(
         &mut self,
         views: &[View],
@@ -35,11 +36,10 @@ impl Ledger {
         is_retry: bool,
     ) -> Result<LateDeletes, Error> {
         let mut late = LateDeletes::new();
-        let since = match origin {
+        let start = match origin {
             Origin::Batch { .. } if !is_retry && !self.is_interrupted() => return Ok(late),
             Origin::Batch { since } => since,
-            Origin::Replay => 0,
-            Origin::Repair => self.command_start.unwrap_or(0),
+            Origin::Replay | Origin::Repair => self.command_start.unwrap_or(0),
         };
         let mut first = 0;
         for chunk in chunks {
@@ -47,13 +47,44 @@ impl Ledger {
             let deletes = Vec::from_iter(deletes.map(|row| (&**chunk, row)));
             let records = self.records(&views[chunk.view as usize], &deletes).await?;
             for ((_, row), (_, record)) in deletes.into_iter().zip(records) {
-                // A repair also deletes keys that the sink never put, which have no entries.
-                let refused_at = record.refused_at(since).or(is_retry.then_some(since));
+                let refused_at = record.refused_at(origin, start);
                 late.extend(refused_at.map(|time| (first + row as u64, time)));
             }
             first += chunk.rows() as u64;
         }
         Ok(late)
+    }
+
+    /// Records in memory which deletes of a piece wait for another attempt. `rejected` has each rejected
+    /// row by its index, with its rejection unless that has become a dead letter.
+    pub(crate) fn track_deletes(
+        &mut self,
+        views: &[View],
+        chunks: &[Arc<Chunk>],
+        marks: &Marks,
+        outcome: PieceOutcome,
+        rejected: &BTreeMap<u64, Option<Rejection>>,
+    ) {
+        let rows = chunks
+            .iter()
+            .flat_map(|chunk| (0..chunk.rows()).map(move |row| (chunk, row)));
+        for (index, (chunk, row)) in (0..).zip(rows) {
+            let rejection = rejected.get(&index);
+            let is_late = marks.late_deletes.contains_key(&index);
+            let is_queued =
+                outcome == PieceOutcome::Conflict || rejection.is_some_and(Option::is_some);
+            let is_delivered = outcome == PieceOutcome::Delivered && rejection.is_none();
+            let has_changed = if is_late { is_delivered } else { is_queued };
+            if has_changed && chunk.op(row) == Op::Delete {
+                let change = self.conflict_key(&views[chunk.view as usize], chunk, row);
+                let queued = &mut self.log.manifest.queued_deletes;
+                if is_late {
+                    queued.remove(&change);
+                } else {
+                    queued.insert(change, marks.first + index);
+                }
+            }
+        }
     }
 
     /// Stores the outcome of a batch's first pass, and makes the next write compare the batch with the

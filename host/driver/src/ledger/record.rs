@@ -103,6 +103,7 @@ impl Ledger {
         if starts_load || has_old_order || !(overlaps || is_interrupted) {
             self.log.manifest.batch_start = manifest.sequence;
             self.log.manifest.conflict_times.clear();
+            self.log.manifest.queued_deletes.clear();
         } else if overlaps && snapshots.is_empty() && self.envelope == Envelope::Diff {
             // A merge removes the entries that several attempts have recorded.
             self.log.compact(None).await?;

@@ -106,6 +106,18 @@ async fn no_put_is_repeated_without_a_conflict_or_for_a_conflict_of_a_put() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_delete_of_a_rejected_row_repeats_no_put_of_an_unfinished_load() {
+    let sink = Deployment::new(EXCLUSIVE);
+    sink.service().rejects.push("bad");
+    sink.commit((0..30).map(|id| put(id, if id == 0 { "bad" } else { "good" })));
+    assert!(!sink.run(9, Stop::Quota).await);
+    sink.commit([(0, None)]);
+    sink.catch_up().await;
+    assert_is_right(&sink, "loaded");
+    assert_eq!(sink.service().puts_of(1), 1);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_delete_that_is_always_refused_stops_the_sink_and_repeats_no_put() {
     for mode in [EXCLUSIVE, SHARED] {
         let sink = Deployment::new(mode);
