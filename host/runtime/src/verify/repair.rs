@@ -1,6 +1,6 @@
 //! Rewrites the rows that a comparison has found to differ.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use mz_sink_compare::Fault;
@@ -78,6 +78,10 @@ pub async fn repair(
             );
             let later =
                 compare_settled(deployment, &request, &progress, has_no_missing_rows).await?;
+            // A put may have taken over an extra record, which its former key would still delete.
+            let still_wrong = rows_to_repair(&deployment.config.sink_id, &later)?;
+            let still_wrong = BTreeSet::from_iter(still_wrong.into_iter().map(|entry| entry.key));
+            deletes.retain(|entry| still_wrong.contains(&entry.key));
             if !has_no_missing_rows(&later) {
                 deletes.clear();
                 let must_wait = repaired.left.contains_key(&Stays::JustChanged.to_string());

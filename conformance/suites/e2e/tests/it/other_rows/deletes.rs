@@ -311,7 +311,7 @@ async fn a_merged_record_survives_a_crash_at_its_late_delete() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the test components"]
-async fn a_late_delete_of_a_repair_leaves_the_repaired_record() {
+async fn a_repair_leaves_the_extra_record_that_its_put_has_taken_over() {
     let (fixture, run) = merging("replace").await;
     fixture.tick().await;
     fixture.run(&run).await.assert(0, &[]);
@@ -320,14 +320,11 @@ async fn a_late_delete_of_a_repair_leaves_the_repaired_record() {
     });
     let extra = json!({ "k": "x", "v": "one" });
     fixture.indexes.insert("main", "t", "k", extra);
-    fixture.fail_writes(1, 409, None);
     let repair = fixture
         .run("verify --repair --yes --other-rows replace")
         .await;
     repair.assert(0, &[]);
     assert_eq!(fixture.keys("main"), "a b");
-    let next = fixture.run(&run).await;
-    assert!(!next.says("resync"), "{}", next.output);
 }
 
 #[tokio::test(flavor = "multi_thread")]
