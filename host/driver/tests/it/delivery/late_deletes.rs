@@ -93,6 +93,32 @@ async fn a_rejected_delete_that_succeeds_after_its_commit_overtakes_only_the_lat
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_replay_repeats_its_own_puts_after_a_stop_at_any_request() {
+    for mode in [EXCLUSIVE, SHARED] {
+        for stop in [Stop::Quota, Stop::Kill] {
+            for requests in [1, 2, 3, PLENTY] {
+                let case = format!("{mode:?}, {stop:?} at {requests}");
+                let sink = with_moved_value(mode).await;
+                sink.service().rejects_deletes = true;
+                sink.service().rejects.push("Ann");
+                sink.catch_up().await;
+                sink.service().rejects_deletes = false;
+                sink.service().rejects.clear();
+                sink.service().conflicts = 1;
+                if !sink.replay(requests, stop).await {
+                    assert!(sink.replay(PLENTY, stop).await, "{case}");
+                }
+                if requests == PLENTY {
+                    assert_eq!(sink.service().rows[&2], "Ann", "{case}");
+                }
+                sink.catch_up().await;
+                assert_is_right(&sink, &case);
+            }
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn no_put_is_repeated_without_a_conflict_or_for_a_conflict_of_a_put() {
     for mode in [EXCLUSIVE, SHARED] {
         let sink = with_moved_value(mode).await;
