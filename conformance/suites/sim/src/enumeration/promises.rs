@@ -81,7 +81,7 @@ pub(super) struct Oracle {
     /// The changes that have met a conflict since the sink last caught up.
     conflicts: Vec<Change>,
     replays: [Replay; KEYS],
-    /// For each key whose last request was a refused delete, the keys that were put since the first one.
+    /// For each key whose delete was refused, the keys that were put since its first refusal.
     overtaken: BTreeMap<Key, BTreeSet<Key>>,
 }
 
@@ -125,7 +125,7 @@ impl Oracle {
         }
     }
 
-    /// Whether the target has refused the last request for `key`, which was a delete.
+    /// Whether the target has refused a delete of `key` that is still due.
     pub(super) fn awaits_delete(&self, key: Key) -> bool {
         self.overtaken.contains_key(&key)
     }
@@ -136,7 +136,10 @@ impl Oracle {
         let Change { key, value, .. } = request.change;
         let is_accepted = request.refusal.is_none();
         if value.is_some() {
-            self.overtaken.remove(&key);
+            // A repair can put the committed row of a key whose delete still waits.
+            if self.view()[key].is_some() {
+                self.overtaken.remove(&key);
+            }
             for puts in self.overtaken.values_mut() {
                 puts.insert(key);
             }
@@ -146,7 +149,7 @@ impl Oracle {
         if is_accepted || !request.is_reported {
             self.forget(|other| puts.contains(&other));
         }
-        if !is_accepted {
+        if !is_accepted || (!request.is_reported && !puts.is_empty()) {
             self.overtaken.insert(key, puts);
         }
     }
