@@ -33,7 +33,7 @@ pub use buckets::{BucketCodec, BucketSums, Selection, Sum, SumRequest};
 pub(crate) use buckets::{bucket_count, key_bitmap};
 pub use entry::{Entries, Presence, State, Version, last_presence, reduce};
 pub use fingerprints::Fingerprints;
-pub use manifest::{KeySet, Load, Manifest, Run, Table};
+pub use manifest::{KeySet, Load, Manifest, Overtaken, Run, Table};
 pub use page::{Corrupt, PageReader, PageWriter, RunBuilder};
 pub use rows::{KeyRespeller, Layout, RowCodec};
 
@@ -46,6 +46,11 @@ use crate::types::Timestamp;
 /// Returns the tag that links an encoded checkpoint to its ledger.
 pub fn tag(checkpoint: &str) -> Option<String> {
     Checkpoint::annotations_in(checkpoint).ledger
+}
+
+/// Returns whether an encoded checkpoint records that the target has refused no put.
+pub fn has_put_all_keys(checkpoint: &str) -> bool {
+    Checkpoint::annotations_in(checkpoint).has_put_all_keys
 }
 
 /// Removes the checkpoint's ledger tag, so that no ledger matches the checkpoint.
@@ -125,6 +130,8 @@ pub enum Report {
     /// The indexes of the views whose tables the sink has reported as shared with other writers.
     /// Sent after `Opened`.
     SharedViews(BTreeSet<u32>),
+    /// The indexes of the views with [overtaken](Overtaken) puts that need a resync. Sent after `Opened`.
+    Overtaken(BTreeSet<u32>),
     /// The id of the unfinished [`Load`] that the ledger describes, if any. Sent after `Opened`.
     Loading(Option<String>),
     /// The attempt has delivered rows that no earlier attempt delivered. Sent before the result of
@@ -140,6 +147,9 @@ pub enum Report {
         /// The number of rows of the resynced views that differ from the ledger.
         differing: u64,
     },
+    /// The write has not committed, because the target has refused a put although the next checkpoint
+    /// [denies that](has_put_all_keys). Another attempt continues after the settled rows.
+    PutRefused,
     /// The write was not attempted, for the given reason, and the session must open the sink again.
     Restart(String),
     /// The write was not attempted, for the given reason, and the session must end.
@@ -165,6 +175,8 @@ pub enum GapCause {
     DuplicateKeys,
     /// The view has gained columns, whose initial values the earlier subscription did not deliver.
     AddedColumns,
+    /// A delete that was refused at first has [overtaken](Overtaken) the puts of earlier commits.
+    LateDelete,
 }
 
 impl GapCause {
@@ -177,6 +189,7 @@ impl GapCause {
             Self::Interrupted => "interrupted-resync",
             Self::DuplicateKeys => "duplicate-keys",
             Self::AddedColumns => "added-columns",
+            Self::LateDelete => "late-delete",
         }
     }
 }

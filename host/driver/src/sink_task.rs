@@ -84,6 +84,7 @@ impl SinkTask {
                     Report::Opened(_)
                         | Report::AddedColumns(_)
                         | Report::SharedViews(_)
+                        | Report::Overtaken(_)
                         | Report::Loading(_)
                         | Report::Prepared { .. }
                         | Report::Advanced
@@ -148,6 +149,8 @@ async fn open(
             ledger.views_with_added_columns(views),
         )));
         report(Event::Ledger(Report::SharedViews(writer.shared_views())));
+        let overtaken = ledger.views_with_overtaken_puts(views);
+        report(Event::Ledger(Report::Overtaken(overtaken)));
         report(Event::Ledger(Report::Loading(ledger.inspected_load())));
     }
     Ok(stored)

@@ -41,6 +41,8 @@ pub(super) struct LedgerState {
     opened: Option<Status>,
     /// The views with rows that were delivered before a column was added.
     added_columns: BTreeSet<u32>,
+    /// The views with committed puts that a late delete may have undone.
+    overtaken: BTreeSet<u32>,
     /// The id of the unfinished load that the ledger described when the sink was last opened.
     loading: Option<String>,
     /// The views whose tables the sink reported as shared when it was last opened.
@@ -72,6 +74,22 @@ impl Writer {
         )
     }
 
+    /// Returns whether the sink needs an entry in the ledger to delete a key.
+    pub(super) fn claims_keys(&self) -> bool {
+        self.spec.mode().shares_target() && !self.spec.declares(Keyword::NeverDeletes)
+    }
+
+    /// Returns whether a rebuilt ledger may list every key of the views. In a shared target, a key
+    /// whose put was refused may be another writer's.
+    pub(in crate::session) fn can_rebuild_ledger(&self) -> bool {
+        !self.claims_keys() || self.annotations.has_put_all_keys
+    }
+
+    /// Records in the next checkpoint that some rows of the views may never be put.
+    pub(in crate::session) fn record_skipped_puts(&mut self) {
+        self.annotations.has_put_all_keys = false;
+    }
+
     /// Returns the views whose added columns may have undelivered values. The result is empty for
     /// an event receiver that stores rows, because such a receiver is resynced as part of the
     /// schema change.
@@ -80,6 +98,11 @@ impl Writer {
             return Vec::new();
         }
         let views = self.ledger.added_columns.iter();
+        views.map(|view| *view as usize).collect()
+    }
+
+    pub(in crate::session) fn views_with_overtaken_puts(&self) -> Vec<usize> {
+        let views = self.ledger.overtaken.iter();
         views.map(|view| *view as usize).collect()
     }
 
@@ -264,7 +287,8 @@ impl Writer {
         {
             let latest = in_flight.info.upper.saturating_sub(1);
             self.ledger.status = Some(Status::Valid { latest });
-            if plan.mode == Mode::Rebuild {
+            let replaces_rebuild = self.claims_keys() && in_flight.info.committed.is_some();
+            if plan.mode == Mode::Rebuild || replaces_rebuild {
                 cx.tell(Notice::LedgerRebuilt);
             }
         }
@@ -273,6 +297,7 @@ impl Writer {
             let name = &self.identities[*view as usize].name;
             self.annotations.replace.remove(name);
             self.ledger.added_columns.remove(view);
+            self.ledger.overtaken.remove(view);
             self.ledger.resyncing.remove(&(*view as usize));
         }
         if let Some(prepared) = in_flight.prepared {
@@ -308,6 +333,7 @@ impl Writer {
             Report::Opened(status) => self.ledger.opened = Some(status),
             Report::AddedColumns(views) => self.ledger.added_columns = views,
             Report::SharedViews(views) => self.ledger.shared_views = views,
+            Report::Overtaken(views) => self.ledger.overtaken = views,
             Report::Loading(id) => self.ledger.loading = id,
             // A write that advances with each attempt will finish, however often it fails.
             Report::Advanced => self.retries.reset(),
@@ -324,6 +350,15 @@ impl Writer {
                         gap.rows = differing;
                     }
                 }
+            }
+            Report::PutRefused => {
+                return match std::mem::replace(&mut self.state, State::Stopped) {
+                    State::Writing(mut in_flight) => {
+                        in_flight.has_put_all_keys = false;
+                        self.send_again(in_flight, cx)
+                    }
+                    other => self.unexpected("PutRefused", other),
+                };
             }
             Report::Restart(why) => {
                 let error = SessionError::Ledger(why);
