@@ -91,8 +91,9 @@ impl Profile {
         // A lease does not protect against late requests, and its checkpoint is not in the target.
         // The judge does not know which row of a duplicated key a resync keeps.
         let mut excluded = vec![Fault::LateWrite, Fault::RestoredTarget, Fault::KeyViolation];
-        if dice.chance(500) {
-            schema.other_rows = Some(OtherRows::Keep);
+        schema.other_rows = Some(OtherRows::Replace);
+        if dice.chance(700) {
+            schema.other_rows = dice.chance(500).then_some(OtherRows::Keep);
             // Without its ledger, the sink would leave deleted rows in the target.
             self.ledgers = Some(Ledgers::Shared);
             excluded.extend(TAMPERING);
