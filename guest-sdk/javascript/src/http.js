@@ -53,7 +53,15 @@ function receiveOldest() {
   return false;
 }
 
-export function* sendAll(requests, inFlight = 8) {
+export function sendAll(requests, inFlight = 8) {
+  // A generator that nobody runs sends nothing, so it counts as an open request until it starts.
+  const unstarted = { cancel: () => void open.delete(unstarted) };
+  open.add(unstarted);
+  return answersOf(requests, inFlight, unstarted);
+}
+
+function* answersOf(requests, inFlight, unstarted) {
+  open.delete(unstarted);
   const started = [];
   for (const request of requests) {
     if (started.length >= inFlight) yield started.shift().wait();

@@ -138,6 +138,12 @@ test('a returned generator is run, and its responses are checked', async () => {
   }
 });
 
+test('a generator of requests that nobody runs fails the write', async () => {
+  respond(200);
+  const put = () => void http.sendAll([{ method: 'POST', url }]);
+  await assert.rejects(write({ put }), { code: 'request-open' });
+});
+
 test('a 207 stops the write unless the sink has read its body', async () => {
   for (const method of [ignoring, () => post(), async () => (await post()).ok, () => http.send({ url }).expect()]) {
     respond(207);

@@ -12,7 +12,7 @@ import httpx
 import requests
 import urllib3
 
-from mz_sink import Change, EventSink, KeyedSink, Permanent, http, transports
+from mz_sink import Change, EventSink, KeyedSink, Permanent, Retryable, http, transports
 from mz_sink.testing import FakeHttp, OpenSink, Reply, put, remove, view
 
 transports.install()
@@ -107,6 +107,15 @@ class UnreadTest(unittest.TestCase):
             self.assertEqual(responses[0].status_code, 409)
 
         self.assert_stops([409, 200, 422], send=send)
+
+    def test_an_iterator_of_requests_must_be_run_or_returned(self) -> None:
+        def send_all(*_: object) -> object:
+            return http.send_all(http.start("POST", URL, data=body) for body in "ab")
+
+        write([], put=send_all)
+        with self.assertRaises(Retryable) as caught:
+            write([], put=discarding(send_all))
+        self.assertEqual(caught.exception.code, "request-open")
 
     def test_a_sink_that_reads_a_409_or_404_goes_on(self) -> None:
         def with_urllib(*_: object) -> None:

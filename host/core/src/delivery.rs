@@ -88,6 +88,9 @@ pub struct KeyRecord {
     pub queued_delete: Option<Timestamp>,
     /// Whether the key's last put is [overtaken](crate::ledger::Overtaken).
     pub is_overtaken: bool,
+    /// Whether the key may be another writer's unless a put of it may have arrived. In a shared target,
+    /// that holds regardless.
+    pub needs_put: bool,
 }
 
 impl KeyRecord {
@@ -259,7 +262,7 @@ impl DeliveryMode {
             return Verdict::Skip;
         }
         // The refusal of a key that another writer may own is recorded as its absence.
-        let is_foreign = is_shared && !is_own;
+        let is_foreign = (is_shared || record.needs_put) && !is_own;
         let is_refused = is_foreign || confirmed.is_some_and(|last| last.state == State::Rejected);
         let conflict = record.conflict.filter(|_| is_batch && is_refused);
         let time = |entry: Version| entry.time;

@@ -36,7 +36,13 @@ pub async fn refusals(
     for index in views_to_check(policy, views, stored, claim) {
         match sink.occupancy(index).await {
             Ok(Occupancy::Empty) => {}
-            Ok(Occupancy::Unknown) if !has_predecessor => {}
+            Ok(Occupancy::Unknown) if !has_predecessor => {
+                tracing::info!(
+                    view = views[index as usize].name,
+                    "the sink has no `list`, so its first snapshot leaves any earlier rows in the \
+                     target; `target.other_rows = \"replace\"` would clear them"
+                );
+            }
             Ok(Occupancy::HasRows | Occupancy::Unknown) => {
                 refusals.push(other_rows::refusal(&views[index as usize].name));
             }

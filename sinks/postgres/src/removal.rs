@@ -103,6 +103,9 @@ impl<H: Postgres + Log> TableSink<H> {
             let to = quoted(&to);
             let message = if self.has_marked_rows(&from, &removed)? {
                 "a view was removed: renaming its table, whose marked rows exist nowhere else"
+            } else if mark::creator(&removed).is_none() {
+                "a view was removed: renaming its table, which the sink has not created; if your \
+                 application uses it, give it its old name again"
             } else {
                 "a view was removed: renaming its table, which you can drop"
             };

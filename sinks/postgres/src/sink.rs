@@ -327,7 +327,7 @@ impl<H: Postgres + Log> TableSink<H> {
             let message = "a snapshot has removed the rows that its view lacks from a table that the \
                            sink has not created, including any rows of the application";
             let fields = [("table", table.as_str()), ("rows", rows.as_str())];
-            self.host.log(Level::Info, message, &fields);
+            self.warn(message, &fields);
         }
         self.occupancy = record.map(|tables| (next.to_owned(), tables));
         if self.checkpoint.has_occupancy && ownership::has_data(info) {

@@ -15,7 +15,7 @@ from urllib.parse import urlencode
 from mz_sink import exact_json, host
 from mz_sink.errors import Permanent, Unknown
 from mz_sink.exchanges import REFUSALS as REFUSALS
-from mz_sink.exchanges import Pending, origin
+from mz_sink.exchanges import Outcomes, Pending, current, origin
 from mz_sink.http_errors import HINTS as HINTS
 from mz_sink.http_errors import retry_after_ms, status_error
 from mz_sink.unread import watch
@@ -164,6 +164,16 @@ def delete(url: str, **options: Any) -> Response:
 def send_all(exchanges: Iterable[Exchange], in_flight: int = 8) -> Iterator[Response]:
     """Returns the responses in order. If a generator starts the exchanges, only some of them are in
     flight at the same time."""
+    # An iterator that nobody runs sends nothing, so it counts as an open request until it starts.
+    outcomes = current()
+    outcomes.open += 1
+    return _responses(exchanges, in_flight, outcomes)
+
+
+def _responses(
+    exchanges: Iterable[Exchange], in_flight: int, outcomes: Outcomes
+) -> Iterator[Response]:
+    outcomes.open -= 1
     started: deque[Exchange] = deque()
     for exchange in exchanges:
         started.append(exchange)

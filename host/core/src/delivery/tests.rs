@@ -59,6 +59,7 @@ fn a_row_is_sent_unless_its_record_settles_it() {
         let record = KeyRecord {
             conflict: case.starts_with("conflict").then_some(12),
             queued_delete: None,
+            needs_put: false,
             is_overtaken: case.starts_with("overtaken"),
             entries: Entries(
                 entries

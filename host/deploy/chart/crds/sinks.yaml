@@ -358,7 +358,7 @@ spec:
                 description: What a leased sink may assume about its target.
                 properties:
                   other_rows:
-                    description: "What to do with rows that the sink has not written. Default: a first snapshot clears them."
+                    description: "What to do with rows that the sink has not written. Default: a first start stops if it finds any."
                     enum:
                     - refuse
                     - keep

@@ -134,14 +134,26 @@ impl<S: Sink> Delivery<'_, S> {
     }
 
     /// Whether the record of its key can change the place of a row of `view`, or withhold the row.
-    fn needs_record(&self, view: u32, op: Op) -> bool {
+    fn needs_record(&self, view: u32, op: Op, checks_deletes: bool) -> bool {
         let mode = self.prepare.mode;
         let may_have_attempts = match (self.origin, &self.ledger) {
             (_, None) => false,
             (RowOrigin::Command { .. }, _) => mode.is_leased(),
             (_, Some(ledger)) => ledger.may_have_attempts(self.write, view),
         };
-        may_have_attempts || (op == Op::Delete && mode.shares_target())
+        may_have_attempts || (op == Op::Delete && checks_deletes)
+    }
+
+    /// Whether a delete is withheld unless the ledger shows that the sink may have put its key.
+    fn deletes_only_own_keys(&self) -> bool {
+        let segments = &self.write.segments;
+        let first = segments.iter().map(|segment| segment.min).min();
+        let last = segments.iter().map(|segment| segment.max).max();
+        // Otherwise a delete can belong to a put of the same batch, which the ledger does not have yet.
+        let has_distinct_keys = self.write.net || first == last;
+        let spares_other_rows =
+            (self.ledger.as_ref()).is_some_and(|ledger| ledger.spares_other_rows);
+        self.prepare.mode.shares_target() || (spares_other_rows && has_distinct_keys)
     }
 
     async fn judge(
@@ -150,10 +162,12 @@ impl<S: Sink> Delivery<'_, S> {
         mut candidates: RangeSet<u64>,
     ) -> Result<Verdicts, Error> {
         let (write, mode, mut verdicts) = (self.write, self.prepare.mode, Verdicts::default());
+        let checks_deletes = self.deletes_only_own_keys();
         let is_second = self.prepare.settled().pass == Pass::Second;
         let is_repeated_delete = |op| is_second && op == Op::Delete;
         if !is_second
-            && !(0..write.views.len() as u32).any(|view| self.needs_record(view, Op::Delete))
+            && !(0..write.views.len() as u32)
+                .any(|view| self.needs_record(view, Op::Delete, checks_deletes))
         {
             return Ok(verdicts);
         }
@@ -176,7 +190,7 @@ impl<S: Sink> Delivery<'_, S> {
                     let (asked, positions): (Vec<_>, Vec<_>) = (all.zip(&mut positions))
                         .filter(|((chunk, row), _)| {
                             let op = chunk.op(*row);
-                            is_repeated_delete(op) || self.needs_record(index, op)
+                            is_repeated_delete(op) || self.needs_record(index, op, checks_deletes)
                         })
                         .unzip();
                     let mut found = Vec::new().into_iter();

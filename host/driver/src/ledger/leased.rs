@@ -148,7 +148,8 @@ impl Ledger {
             let is_plain = mark.confirmed || (keeps_mark && rejected.is_empty() && !is_retry);
             for page in mark.pages.clone().filter(|_| !is_plain) {
                 let (keys, versions) = self.log.entries(page).await?;
-                let earlier = if is_shared { &runs[..] } else { &[] };
+                let needs_put = is_shared || self.spares_other_rows;
+                let earlier = if needs_put { &runs[..] } else { &[] };
                 let earlier = self.log.look_up(earlier, &keys).await?;
                 for ((key, sent), earlier) in keys.iter().zip(versions).zip(earlier) {
                     let index = sent.time - marks.first;
@@ -156,7 +157,7 @@ impl Ledger {
                     if marks.late_deletes.contains_key(&index) && !may_have_applied(index) {
                         continue;
                     }
-                    let is_own = !is_shared || earlier.is_own(true);
+                    let is_own = !needs_put || earlier.is_own(is_shared);
                     let is_rejected = rejected.binary_search(&index).is_ok()
                         || (is_retry && is_own && outcome == PieceOutcome::Failed);
                     // An earlier put may have arrived, unless the target rejects that same row.

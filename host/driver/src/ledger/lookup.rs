@@ -34,6 +34,7 @@ impl Ledger {
             let newest = entries.newest();
             let record = KeyRecord {
                 is_overtaken: newest.is_some_and(|entry| self.log.manifest.is_overtaken(entry)),
+                needs_put: self.spares_other_rows,
                 queued_delete: self.log.manifest.queued_deletes.get(&change).copied(),
                 entries,
                 letter: letters.and_then(|letters| letters.find(key, view, chunk, row)),

@@ -135,7 +135,7 @@ pub(crate) struct Ledger {
     /// Whether the stored ledger marked the target as shared when the sink was last opened.
     pub(crate) was_shared: bool,
     /// Whether a leased sink's automatic snapshots delete only the keys in this ledger.
-    spares_other_rows: bool,
+    pub(crate) spares_other_rows: bool,
     /// Whether the sink needs this ledger only if it reports a shared table.
     pub(crate) is_for_shared_tables: bool,
     /// The views whose snapshots cannot delete all rows that have left them.

@@ -422,6 +422,7 @@ async fn compare_view<S: Source>(
     }
     form.notes.has_older_rows = rejected.has_older_rows();
     form.notes.other_rows = other_rows.into_inner();
+    form.notes.is_shared_table = sink.hooks().shared_views.contains(&view.name);
     form.notes.awaits_refresh =
         found.awaits_refresh_at(frontier) && !options.is_transactional && !limits.is_leased;
     let verified = Verified {

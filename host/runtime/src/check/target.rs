@@ -54,6 +54,7 @@ pub(super) async fn check(
     } else {
         None
     };
+    let has_shared_table = !sink.hooks().shared_views.is_empty();
     sink.close().await;
     report.extend(sink.sink.0.capabilities_mut().findings())?;
     report.add_sink_findings(sink.sink.0.findings().all())?;
@@ -110,12 +111,18 @@ pub(super) async fn check(
         report.add(check::failed("checkpoint", "", &error.into()))?;
         return Ok(None);
     }
-    if let Some(stored) = stored.filter(|_| forecast.spec.keeps_ledger())
+    if let Some(stored) = stored
+        && (forecast.spec.keeps_ledger() || has_shared_table)
         && found.is_some_and(|checkpoint| checkpoint.frontier.is_some())
         && !SinkLedger::locate(deployment)?.matches(stored).await
     {
-        let text = "it is missing or does not match the checkpoint, so a gap cannot be resynced \
-                    until a run has rebuilt it";
+        let text = if has_shared_table {
+            "it is missing or does not match the checkpoint, so until a run has rebuilt it, a gap \
+             deletes the application's own rows from the tables that the sink has not created"
+        } else {
+            "it is missing or does not match the checkpoint, so a gap cannot be resynced until a \
+             run has rebuilt it"
+        };
         report.add(Finding::bad("ledger", "", Level::Warning, text))?;
         forecast.ledger = LedgerState::Invalid;
     }

@@ -110,6 +110,14 @@ impl Cycle {
         let withheld = if has_other_rows(&deployment, found) {
             deletes.clear();
             Some(Unrepaired::OtherRows)
+        } else if found.iter().any(has_application_rows) {
+            let is_spared = |entry: &Entry| {
+                let mut views = found.iter().filter(|view| has_application_rows(view));
+                entry.change.op == "delete" && views.any(|view| view.view.name == entry.view)
+            };
+            first.retain(|entry| !is_spared(entry));
+            deletes.retain(|entry| !is_spared(entry));
+            Some(Unrepaired::Referenced)
         } else {
             withhold_unsafe_deletes(&deployment, &mut deletes).await?
         };
@@ -417,6 +425,11 @@ impl Cycle {
 /// Returns whether a comparison has found rows that may belong to another writer.
 pub(super) fn has_other_rows(deployment: &Deployment, found: &[Verified]) -> bool {
     deployment.has_unknown_writers() && found.iter().any(|view| view.counts.extra > 0)
+}
+
+/// Returns whether a view's table has extra rows that the application may have written.
+fn has_application_rows(view: &Verified) -> bool {
+    view.form.notes.is_shared_table && view.counts.extra > 0
 }
 
 fn has_only_extra(views: &[Verified]) -> bool {

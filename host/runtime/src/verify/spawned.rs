@@ -64,7 +64,10 @@ impl<S: ReadBack> ReadBack for SpawnedReadBack<S> {
 
 impl<S: Sink> Sink for SpawnedReadBack<S> {
     async fn open(&mut self, views: &[View]) -> Result<Option<String>, SinkError> {
-        self.sink.lock().await.open(views).await
+        let mut sink = self.sink.lock().await;
+        let opened = sink.open(views).await;
+        self.hooks = sink.hooks();
+        opened
     }
 
     async fn checkpoint(&mut self) -> Result<Option<String>, SinkError> {

@@ -261,3 +261,14 @@ async fn a_table_that_the_sink_has_created_needs_no_ledger_and_is_all_its_own() 
     assert_eq!(fixture.rows().await, "2b 3c");
     assert!(!fixture.has_ledger());
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
+async fn an_automatic_repair_restores_the_sinks_rows_and_spares_the_applications() {
+    let fixture = Fixture::shared(CREATE, "").await;
+    fixture.target("DELETE FROM t WHERE k = 1").await;
+    let verified = "run --set verify.on_start=true --set verify.repair=true";
+    let mut host = start(&fixture.postgres.world, verified);
+    host.until_logged("if nobody needs them").await;
+    assert_eq!(fixture.rows().await, "1a 2b 3c 100mine");
+}

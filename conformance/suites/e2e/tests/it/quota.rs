@@ -256,7 +256,7 @@ async fn a_resnapshot_starts_an_unfinished_load_again() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the test components"]
 async fn a_nightly_leased_sink_clears_once_and_sends_each_row_once() {
-    let fixture = Fixture::leased("refuse").await;
+    let fixture = Fixture::leased("replace").await;
     assert!(fixture.finish().await > 1);
     fixture.insert(100..300).await;
     assert!(fixture.finish().await > 1);

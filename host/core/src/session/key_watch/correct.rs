@@ -124,7 +124,10 @@ impl KeyWatch {
         let mut buffer = itoa::Buffer::new();
         let head = [buffer.format(self.duplicates.time), "f", change];
         let head = head.map(|field| Some(field.as_bytes()));
-        // The closure shortens the lifetime of the values to that of `head`.
+        #[expect(
+            clippy::map_identity,
+            reason = "it shortens the lifetime of the values to that of `head`"
+        )]
         let data = data.map(|value| -> Option<&[u8]> { value });
         OwnedRow::new(head.into_iter().chain(data))
     }

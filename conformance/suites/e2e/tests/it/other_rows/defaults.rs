@@ -303,3 +303,26 @@ async fn a_sink_without_list_stays_degraded_after_a_lost_ledger_also_across_rest
     sink.run(RUN).await.assert(1, &["error[different]"]);
     assert_eq!(sink.rows(), 2);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
+async fn a_put_that_the_target_has_refused_gives_no_right_to_delete() {
+    let fixture = Fixture::new(Quirks {
+        max_document_bytes: Some(200),
+        ..Quirks::default()
+    })
+    .await;
+    fixture.run(RUN).await.assert_clean();
+    fixture.add_foreign("main", "c");
+    let large = "x".repeat(200);
+    for change in [
+        format!("INSERT INTO t VALUES ('c', '{large}'), ('d', '{large}')"),
+        format!("UPDATE t SET v = '{large}' WHERE k = 'a'"),
+        "UPDATE t SET v = 'small' WHERE k = 'd'".into(),
+        "DELETE FROM t".into(),
+    ] {
+        fixture.sql(&change).await;
+        fixture.run(UNVERIFIED).await.assert(0, &[]);
+    }
+    assert_eq!(fixture.keys("main"), "c");
+}

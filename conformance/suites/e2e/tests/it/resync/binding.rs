@@ -143,7 +143,6 @@ async fn a_leased_sink_takes_a_snapshot_after_another_id_has_written_its_rows() 
     assert!(!run(&view).await.contains("has also written"));
     // The host knows of the first id's rows, although this component cannot list them.
     let failed = site.command(&format!("run --once {query}"), 1).await;
-    assert!(failed.contains("has also written"), "{failed}");
     assert!(failed.contains("already has rows"), "{failed}");
     // That start has written nothing, so the first id continues as before.
     let output = run(&view).await;

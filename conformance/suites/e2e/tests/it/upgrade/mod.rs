@@ -258,7 +258,9 @@ async fn resume(deployment: &mut Deployment, case: &Path) -> String {
     let is_early = WITHOUT_LEDGERS
         .iter()
         .any(|it| case.starts_with(fixtures(it)));
-    let lacks_ledger = is_early && host.output().contains("ledger=");
+    // The PostgreSQL tables of these releases have no creator's mark, so they need a ledger too.
+    let signs = ["ledger=", "the ledger is missing"];
+    let lacks_ledger = is_early && signs.iter().any(|sign| host.output().contains(sign));
     if lacks_ledger {
         await_log(deployment, &mut host, "the ledger is rebuilt").await;
     }
