@@ -263,7 +263,9 @@ impl DeliveryMode {
         }
         // The refusal of a key that another writer may own is recorded as its absence.
         let is_foreign = (is_shared || record.needs_put) && !is_own;
-        let is_refused = is_foreign || confirmed.is_some_and(|last| last.state == State::Rejected);
+        let lacks_put = record.needs_put && !entries.is_own(true);
+        let is_refused =
+            is_foreign || lacks_put || confirmed.is_some_and(|last| last.state == State::Rejected);
         let conflict = record.conflict.filter(|_| is_batch && is_refused);
         let time = |entry: Version| entry.time;
         let is_unchanged = is_refused && entries.has_only_marks_of(change.state);

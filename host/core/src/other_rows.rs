@@ -154,10 +154,8 @@ impl Annotations {
     /// Returns whether an operator has allowed the next snapshot of `view` to delete the rows of
     /// other writers from the target that `policy` describes.
     pub(crate) fn may_replace(&self, view: &str, policy: &SchemaPolicy) -> bool {
-        let target = policy.leased_target().unwrap_or_default();
-        self.replace
-            .get(view)
-            .is_some_and(|allowed| allowed == target)
+        let allowed = self.replace.get(view);
+        allowed.is_some_and(|location| *location == policy.settings.digest_of_location())
     }
 }
 
@@ -173,10 +171,10 @@ pub fn allow_replace(
     if !(policy.has_unknown_writers() || (guarantee == Guarantee::Transactional && has_ledger)) {
         return;
     }
-    let target = policy.leased_target().unwrap_or_default();
+    let location = policy.settings.digest_of_location();
     let names = checkpoint.views.iter().map(|view| view.name.clone());
     let selected = names.filter(|name| views.is_empty() || views.contains(name));
-    let allowed: Vec<_> = selected.map(|name| (name, target.to_owned())).collect();
+    let allowed: Vec<_> = selected.map(|name| (name, location.clone())).collect();
     checkpoint.annotate(|annotations| annotations.replace.extend(allowed));
 }
 

@@ -94,7 +94,7 @@ pub struct Annotations {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) target: Option<ClaimedTarget>,
     /// The views whose next snapshot an operator has allowed to delete the rows of other writers.
-    /// Each value is the digest of a leased sink's target at that time, and is otherwise empty.
+    /// Each value is the digest of a leased sink's location at that time, and is otherwise empty.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) replace: BTreeMap<String, String>,
     /// The most recent gap in the delivered history, which the `status` command shows.

@@ -135,6 +135,15 @@ impl StoredSettings {
         self.numbers = (!is_declared).then(|| self.number_digests());
     }
 
+    /// Returns a digest of the addresses, strings and numbers that may locate a leased sink's target, or
+    /// an empty string for any other sink. A flag such as `overwrite_on_snapshot` does not change it.
+    pub(crate) fn digest_of_location(&self) -> String {
+        match self.target {
+            Some(_) => digest(&json!([self.bound, self.numbers])),
+            None => String::new(),
+        }
+    }
+
     /// The settings that may locate the target.
     fn locating(&self) -> impl Iterator<Item = (&String, &Value)> {
         let settings = self.values.as_object().into_iter().flatten();

@@ -206,6 +206,34 @@ impl ViewRows<'_> {
         Ok((marks.finish(self.log).await?, all))
     }
 
+    /// Spools a delete for each key that has left the view after the target had refused all its puts.
+    /// Such a key has one of the `letters`, but `runs` do not show it as present. Its delete is not
+    /// sent, and only closes the dead letter.
+    pub(super) async fn delete_refused_keys(
+        &mut self,
+        runs: &[Run],
+        letters: &Letters,
+        time: Timestamp,
+        spool: &mut Spool,
+    ) -> Result<(), Error> {
+        let is_put = |all: &[Entry]| all.last().is_some_and(|last| last.change.op == "put");
+        let refused = letters.by_key.iter().filter(|(_, all)| is_put(all));
+        let mut keys = Vec::from_iter(refused.map(|(key, _)| key.clone()));
+        keys.sort_unstable();
+        let found = self.log.look_up(runs, &keys).await?;
+        let codec = self.codec();
+        let mut open = self.empty_chunk();
+        for (key, entries) in keys.iter().zip(found) {
+            // An unconfirmed entry is that of a row which the resync sends.
+            let is_settled = entries.0.iter().all(|(_, is_confirmed)| *is_confirmed);
+            if is_settled && !entries.may_be_present() {
+                codec.push_row(key, (time, 0, -1), &mut open)?;
+                spool.take_if_full(&mut open)?;
+            }
+        }
+        spool.take(&mut open)
+    }
+
     /// Returns the `letters` that have the last change of their key in `table`.
     async fn last_refusals<'l>(
         &mut self,

@@ -133,9 +133,10 @@ impl Ledger {
                 self.overtake(*refused_at..marks.first + index);
             }
         }
+        let needs_put = is_shared || self.spares_other_rows;
         // Unlike new entries, a mark shows a later worker which rows were sent.
         let keeps_mark = match outcome {
-            PieceOutcome::Throttled => !is_shared && !is_retry,
+            PieceOutcome::Throttled => !needs_put && !is_retry,
             outcome => outcome == PieceOutcome::Failed,
         };
         for (name, mut mark) in marks.runs {
@@ -148,7 +149,6 @@ impl Ledger {
             let is_plain = mark.confirmed || (keeps_mark && rejected.is_empty() && !is_retry);
             for page in mark.pages.clone().filter(|_| !is_plain) {
                 let (keys, versions) = self.log.entries(page).await?;
-                let needs_put = is_shared || self.spares_other_rows;
                 let earlier = if needs_put { &runs[..] } else { &[] };
                 let earlier = self.log.look_up(earlier, &keys).await?;
                 for ((key, sent), earlier) in keys.iter().zip(versions).zip(earlier) {

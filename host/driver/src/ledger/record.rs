@@ -303,6 +303,7 @@ impl Ledger {
             && self.is_swapped(write, view)
             && !self.lacks_committed_columns(stored.as_ref(), write, view);
         let sends_events = self.mode.sends_events();
+        let spares_other_rows = self.spares_other_rows;
         let (spool, time) = (&mut pending.spool, write.info.upper.saturating_sub(1));
         let mut rows = ViewRows {
             log: &mut self.log,
@@ -376,6 +377,13 @@ impl Ledger {
                 let (marks, all) = rows
                     .resync_by_key(&compared, (plan, is_swapped), letters, time, spool)
                     .await?;
+                if let Some(letters) = pending.letters.get(index as usize)
+                    && spares_other_rows
+                {
+                    let runs = [table.runs.clone(), marks.clone()].concat();
+                    rows.delete_refused_keys(&runs, letters, time, spool)
+                        .await?;
+                }
                 let replacement = all.map(|runs| (view.name.clone(), Table::new(layout, runs)));
                 pending
                     .replacements

@@ -326,3 +326,27 @@ async fn a_put_that_the_target_has_refused_gives_no_right_to_delete() {
     }
     assert_eq!(fixture.keys("main"), "c");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
+async fn a_resync_closes_the_dead_letter_of_a_refused_row_that_has_left_the_view() {
+    let fixture = Fixture::new(Quirks {
+        max_document_bytes: Some(200),
+        ..Quirks::default()
+    })
+    .await;
+    fixture.run(RUN).await.assert_clean();
+    fixture.add_foreign("main", "c");
+    let large = "x".repeat(200);
+    let insert = format!("INSERT INTO t VALUES ('c', '{large}')");
+    fixture.sql(&insert).await;
+    fixture.run(UNVERIFIED).await.assert(0, &["dead letters"]);
+    let listed = fixture.run("dlq list").await;
+    assert!(!listed.says("superseded"), "{}", listed.output);
+
+    fixture.sql("DELETE FROM t WHERE k = 'c'").await;
+    fixture.lose_history().await;
+    fixture.run(UNVERIFIED).await.assert_clean();
+    fixture.run("dlq list").await.assert(0, &["superseded"]);
+    assert_eq!(fixture.keys("main"), "a b c");
+}
