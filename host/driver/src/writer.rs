@@ -448,7 +448,8 @@ impl<'a, S: Sink> Writer<'a, S> {
         };
         // Every claim before the first commit leaves a ledger. If there is none after such a claim,
         // it was lost, and with it the keys of the interrupted snapshot.
-        if is_first_load && ledger.create().await && claim.expected.is_some() {
+        let had_ledger = claim.expected.is_some();
+        if is_first_load && ledger.create(had_ledger).await && had_ledger {
             leftovers.add(self.views.iter().map(|view| view.name.clone()).collect());
         }
     }

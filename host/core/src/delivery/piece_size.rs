@@ -193,6 +193,18 @@ impl PieceSize {
         })
     }
 
+    /// Returns whether the current piece has certainly not changed the target, because it has sent only
+    /// HTTP requests, and the target has refused each of them.
+    pub fn wrote_nothing(&self, now: Option<Traffic>) -> bool {
+        now.is_some_and(|now| {
+            let requests = now.requests.saturating_sub(self.start.requests);
+            let mutations = now.mutations.saturating_sub(self.start.mutations);
+            now.accepted == self.start.accepted
+                && now.errors == self.start.errors
+                && mutations <= requests
+        })
+    }
+
     /// Records that one of the `rows` in the current piece has met a conflict. A sink with one request
     /// for a piece bisects it. Any other sends single rows, because each failure costs it a lease.
     pub fn narrow(&mut self, rows: u64, now: Option<Traffic>) {

@@ -179,6 +179,9 @@ pub struct Manifest {
     /// the checkpoint.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_shared: bool,
+    /// Whether the sink has written keys that no table has, because an earlier ledger was lost.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub may_lack_keys: bool,
     /// Written only by release 0.1.6: for each view of a shared target, the keys that have entries
     /// although every put for them was rejected. The next write removes those entries.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -236,6 +239,7 @@ impl Manifest {
             targets: BTreeMap::new(),
             has_only_own_keys: false,
             is_shared: false,
+            may_lack_keys: false,
             never_put: BTreeMap::new(),
             load: None,
             progress: None,

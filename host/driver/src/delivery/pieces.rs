@@ -154,7 +154,7 @@ impl<S: Sink> Delivery<'_, S> {
         let marks = ledger
             .mark(views, &chunks, LateDeletes::new(), batch.progress())
             .await?;
-        (ledger.settle(marks, PieceOutcome::Delivered, &[], false)).await?;
+        (ledger.settle(marks, PieceOutcome::Delivered, &[], false, true)).await?;
         self.prepare.settled().unproved.clear();
         Ok(())
     }
@@ -312,7 +312,8 @@ impl<S: Sink> Delivery<'_, S> {
         if let Some((ledger, marks)) = self.piece_ledger().zip(marks) {
             ledger.track_deletes(views, &rows.chunks, &marks, outcome, &rejected);
             let rejected = Vec::from_iter(rejected.keys().copied());
-            let settling = ledger.settle(marks, outcome, &rejected, rows.is_retry);
+            let wrote_nothing = prepare.piece_size().wrote_nothing(prepare.traffic());
+            let settling = ledger.settle(marks, outcome, &rejected, rows.is_retry, wrote_nothing);
             match settling.await {
                 // The sink's error comes first, because it may have ended the sink's instance.
                 Err(error) if sent.is_err() && !sent.as_ref().is_err_and(is_conflict) => {

@@ -116,13 +116,15 @@ impl Ledger {
     }
 
     /// Records the `outcome` of a piece in memory. `rejected` has the indexes of its rejected rows, in
-    /// ascending order. If it `is_retry`, all of its keys were refused before.
+    /// ascending order. If it `is_retry`, all of its keys were refused before. Unless it `wrote_nothing`,
+    /// a refused put may have stored a part of its record.
     pub(crate) async fn settle(
         &mut self,
         marks: Marks,
         outcome: PieceOutcome,
         rejected: &[u64],
         is_retry: bool,
+        wrote_nothing: bool,
     ) -> Result<(), Error> {
         let is_shared = self.mode.shares_target();
         let may_have_applied =
@@ -133,7 +135,9 @@ impl Ledger {
                 self.overtake(*refused_at..marks.first + index);
             }
         }
-        let needs_put = is_shared || self.spares_other_rows;
+        // Whether a key that was refused now is the sink's own only if an earlier put may have arrived.
+        let is_complete = self.spares_other_rows && !self.log.manifest.may_lack_keys;
+        let needs_put = is_shared || (is_complete && wrote_nothing);
         // Unlike new entries, a mark shows a later worker which rows were sent.
         let keeps_mark = match outcome {
             PieceOutcome::Throttled => !needs_put && !is_retry,

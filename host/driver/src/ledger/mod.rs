@@ -215,12 +215,15 @@ impl Ledger {
         }
     }
 
-    /// Stores an empty ledger if there is none, and returns whether that was so. After an error, the
-    /// first batch creates the ledger.
-    pub(crate) async fn create(&mut self) -> bool {
+    /// Stores an empty ledger if there is none, and returns whether that was so. `had_one` says whether
+    /// the sink had a ledger before. After an error, the first batch creates the ledger.
+    pub(crate) async fn create(&mut self, had_one: bool) -> bool {
         let is_absent = matches!(self.load().await, Ok(None));
-        if is_absent {
-            drop(self.log.fence(None).await);
+        if is_absent && self.log.fence(None).await.is_ok() {
+            if had_one {
+                self.log.manifest.may_lack_keys = true;
+                drop(self.log.publish(0, true).await);
+            }
             self.log.release();
         }
         is_absent

@@ -188,6 +188,7 @@ impl Ledger {
     fn report_leftovers(&mut self, view: &View, cause: &str) {
         if !self.mode.shares_target() {
             if self.mode.is_leased() {
+                self.log.manifest.may_lack_keys = true;
                 self.leftovers.push(view.name.clone());
             }
             return;

@@ -2,6 +2,7 @@
 
 use e2e::indexes::Quirks;
 use e2e::{Ended, World, edited, guest};
+use emulator::{Fault, FaultRule, Match};
 
 use super::Fixture;
 use crate::verification::{ended, start};
@@ -349,4 +350,51 @@ async fn a_resync_closes_the_dead_letter_of_a_refused_row_that_has_left_the_view
     fixture.run(UNVERIFIED).await.assert_clean();
     fixture.run("dlq list").await.assert(0, &["superseded"]);
     assert_eq!(fixture.keys("main"), "a b c");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
+async fn a_put_that_fails_after_an_accepted_request_gets_its_delete() {
+    let fixture = Fixture::new(Quirks::default()).await;
+    fixture.run(RUN).await.assert_clean();
+    fixture.sql("INSERT INTO t VALUES ('c', 'three')").await;
+    // The put stores its document, and may then not read the status of its task.
+    fixture.server.add_faults([FaultRule {
+        matches: Match {
+            method: Some("GET".into()),
+            ..Match::default()
+        },
+        ..FaultRule::next(Fault {
+            status: Some(403),
+            ..Fault::default()
+        })
+    }]);
+    fixture.run(UNVERIFIED).await.assert(1, &["403"]);
+    assert_eq!(fixture.keys("main"), "a b c");
+
+    fixture.sql("DELETE FROM t WHERE k = 'c'").await;
+    fixture.run(UNVERIFIED).await.assert_clean();
+    assert_eq!(fixture.keys("main"), "a b");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
+async fn after_a_lost_ledger_a_refused_row_gets_the_delete_of_its_earlier_record() {
+    let fixture = Fixture::new(Quirks {
+        max_document_bytes: Some(200),
+        ..Quirks::default()
+    })
+    .await;
+    fixture.run(RUN).await.assert_clean();
+    fixture.remove_ledger();
+    let large = "x".repeat(200);
+    let update = format!("UPDATE t SET v = '{large}' WHERE k = 'a'");
+    fixture.sql(&update).await;
+    fixture.lose_history().await;
+    fixture.run(RUN).await.assert(0, &["dead letters"]);
+    assert_eq!(fixture.keys("main"), "a b");
+
+    fixture.sql("DELETE FROM t WHERE k = 'a'").await;
+    fixture.run(UNVERIFIED).await.assert_clean();
+    assert_eq!(fixture.keys("main"), "b");
 }
