@@ -51,6 +51,7 @@ pub struct Traffic {
     repeated: AtomicU64,
     refusals: AtomicU64,
     mutations: AtomicU64,
+    reads: AtomicU64,
 }
 
 impl Traffic {
@@ -106,6 +107,16 @@ impl Traffic {
     #[doc(hidden)]
     pub fn record_mutation(&self) {
         self.mutations.fetch_add(1, Relaxed);
+    }
+
+    /// Returns how many requests with a safe method, such as `GET`, have succeeded.
+    pub fn reads(&self) -> u64 {
+        self.reads.load(Relaxed)
+    }
+
+    /// Counts a request with a safe method that has succeeded.
+    pub fn record_read(&self) {
+        self.reads.fetch_add(1, Relaxed);
     }
 
     /// Counts a request that a quota has refused, which therefore is no mutation. Internal.

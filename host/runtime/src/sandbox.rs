@@ -79,6 +79,7 @@ impl mz_sink_driver::Sink for Sandboxed {
                 throttled: usage.throttled_time(),
                 refusals: usage.traffic.refusals(),
                 mutations: usage.traffic.mutations(),
+                reads: usage.traffic.reads(),
             }
         });
         let usage = self.0.usage();

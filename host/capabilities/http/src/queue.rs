@@ -88,7 +88,11 @@ impl PendingRequest {
                 traffic.record_mutation();
             }
             let result = self.attempt().await;
-            self.budget.usage().traffic.record(outcome(&result));
+            let outcome = outcome(&result);
+            self.budget.usage().traffic.record(outcome);
+            if outcome == RequestOutcome::Accepted && !is_mutation {
+                self.budget.usage().traffic.record_read();
+            }
             // A sink may retry for minutes before it reports the failure.
             if let (Some(reporter), Err(HttpError::MaybeSent(text))) = (&self.reporter, &result)
                 && text.ends_with(TIMEOUT_ADVICE)

@@ -40,6 +40,8 @@ pub struct Traffic {
     pub refusals: u64,
     /// The number of requests that may have changed a target.
     pub mutations: u64,
+    /// The number of accepted requests that have a safe method, such as `GET`.
+    pub reads: u64,
 }
 
 impl Traffic {
@@ -194,14 +196,19 @@ impl PieceSize {
     }
 
     /// Returns whether the current piece has certainly not changed the target, because it has sent only
-    /// HTTP requests, and the target has refused each of them.
+    /// HTTP requests, and the target has refused each of them but the reads that led to a write.
     pub fn wrote_nothing(&self, now: Option<Traffic>) -> bool {
         now.is_some_and(|now| {
             let requests = now.requests.saturating_sub(self.start.requests);
             let mutations = now.mutations.saturating_sub(self.start.mutations);
-            now.accepted == self.start.accepted
+            // A sink that has sent only safe methods may write with them.
+            let reads = match mutations {
+                0 => 0,
+                _ => now.reads.saturating_sub(self.start.reads),
+            };
+            now.accepted == self.start.accepted + reads
                 && now.errors == self.start.errors
-                && mutations <= requests
+                && mutations + reads <= requests
         })
     }
 
@@ -295,6 +302,32 @@ mod tests {
                 delivered += rows;
             }
         })
+    }
+
+    #[test]
+    fn a_read_before_a_refused_write_is_no_write() {
+        for (case, [requests, accepted, reads, mutations, errors], expected) in [
+            ("a refused write", [1, 0, 0, 1, 0], true),
+            ("a read, and a refused write", [2, 1, 1, 1, 0], true),
+            ("a read, and a write in doubt", [2, 1, 1, 1, 1], false),
+            ("a read, and an open write", [1, 1, 1, 1, 0], false),
+            ("a write, and a refused read", [2, 1, 0, 1, 0], false),
+            ("a read, a write, a refusal", [3, 2, 1, 2, 0], false),
+            ("safe methods alone", [2, 1, 1, 0, 0], false),
+            ("a SQL statement", [0, 0, 0, 1, 0], false),
+        ] {
+            let mut size = PieceSize::default();
+            size.begin(Some(Traffic::default()));
+            let now = Traffic {
+                requests,
+                accepted,
+                errors,
+                mutations,
+                reads,
+                ..Traffic::default()
+            };
+            assert_eq!(size.wrote_nothing(Some(now)), expected, "{case}");
+        }
     }
 
     #[test]
