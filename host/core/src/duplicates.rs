@@ -67,7 +67,7 @@ impl std::fmt::Debug for DuplicateKeys {
 }
 
 /// Selects the resolved key violations among a view's dead letters, so that they can be removed.
-/// It never selects a withheld row, which only its own delivery resolves.
+/// The letter of a withheld row is never selected, because only the row's delivery resolves it.
 #[derive(Debug)]
 pub struct ResolvedViolations {
     sink_id: String,

@@ -39,7 +39,7 @@ pub use store::{LetterStore, file_failure};
 use store::{OpenTable, table, table_failure};
 pub(crate) use writer::WorkerDeadLetters;
 
-/// What is wrong with `dead_letter.path` if a sink has no store for dead letters.
+/// The error message for `dead_letter.path` if a sink has no store for dead letters.
 pub(crate) const NO_STORE: &str = "is not set, and the default file cannot be written, so a row \
     that is not delivered stops the sink; set dead_letter.path to a writable file, or set \
     dead_letter.store";

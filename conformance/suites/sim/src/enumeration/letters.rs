@@ -23,7 +23,7 @@ pub(super) struct Deliveries {
     stored: [u64; KEYS],
     /// The deliveries that the process has not stored yet.
     reported: [u64; KEYS],
-    /// What the commit of the current batch closes, because it has a snapshot of the key's view.
+    /// The letters that the current batch closes at its commit, because it has a snapshot of the key's view.
     replaced: [u64; KEYS],
 }
 
