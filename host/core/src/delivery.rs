@@ -282,13 +282,13 @@ impl DeliveryMode {
 
     /// Returns the place of a row in its batch. Deletes precede puts, because a put can need what a
     /// delete frees: a value of a unique column, or a record whose key the target spells in one way.
-    /// In a shared target that holds across views, which can be in one collection.
+    /// For a leased sink that holds across views, because several views can be in one collection.
     pub fn rank(self, change: Change) -> Rank {
         let is_put = change.op == Op::Put;
         let keeps_order = self.sends_events() && change.time.is_some();
         Rank {
             late: (change.stage != Stage::First).then_some((change.stage, change.cohort)),
-            follows_all_deletes: is_put && self.shares_target(),
+            follows_all_deletes: is_put && self.is_leased() && change.time.is_none(),
             view: change.view,
             time: change.time.filter(|_| !keeps_order),
             follows_deletes: is_put && !keeps_order,

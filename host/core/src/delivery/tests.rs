@@ -102,7 +102,7 @@ fn views_and_deletes_go_first_then_the_keys_that_have_waited_longest_and_refused
     }
     let place_of = verdicts.places();
     for (mode, is_netted, expected) in [
-        (EXCLUSIVE, true, "DcbaFezYx"),
+        (EXCLUSIVE, true, "DFcbaezYx"),
         (EXCLUSIVE, false, "aDbcFezYx"),
         (SHARED, true, "DFcbaezYx"),
         (EVENTS, true, "DcbaFezYx"),

@@ -55,6 +55,16 @@ impl Prepare {
         })
     }
 
+    /// Whether a leased sink must get only the last change of each key in `segments`, so that all
+    /// deletes can go before all puts. A row that moves between two views in one collection needs that.
+    pub(crate) fn sends_deletes_first(&self, segments: &[Segment]) -> bool {
+        if self.mode.shares_target() {
+            return true;
+        }
+        let has_several_views = segments.windows(2).any(|pair| pair[0].view != pair[1].view);
+        self.mode.is_leased() && self.envelope == Envelope::Upsert && has_several_views
+    }
+
     /// Splits `segments` into parts. Also returns the segments with their row counts as the sink
     /// sees them, which pairing can reduce.
     fn parts(

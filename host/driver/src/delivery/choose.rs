@@ -76,7 +76,7 @@ impl<S: Sink> Delivery<'_, S> {
         };
         // A second pass has no deletes, so it must not have the earlier puts of a deleted key either.
         let is_second = pass == Pass::Second || prepare.settled().pass == Pass::Second;
-        let nets = is_batch && (prepare.mode.shares_target() || is_second);
+        let nets = is_batch && (prepare.sends_deletes_first(&write.segments) || is_second);
         let mut rows = prepare.batch(write, write.net || nets)?;
         rows.resync_of = resync_of.to_vec();
         rows.begin_attempt(None);
@@ -145,12 +145,12 @@ impl<S: Sink> Delivery<'_, S> {
     }
 
     /// Whether a delete is withheld unless the ledger shows that the sink may have put its key.
-    fn deletes_only_own_keys(&self) -> bool {
+    fn deletes_only_own_keys(&self, rows: &BatchReader) -> bool {
         let segments = &self.write.segments;
         let first = segments.iter().map(|segment| segment.min).min();
         let last = segments.iter().map(|segment| segment.max).max();
         // Otherwise a delete can belong to a put of the same batch, which the ledger does not have yet.
-        let has_distinct_keys = self.write.net || first == last;
+        let has_distinct_keys = rows.is_netted || first == last;
         let spares_other_rows =
             (self.ledger.as_ref()).is_some_and(|ledger| ledger.spares_other_rows);
         self.prepare.mode.shares_target() || (spares_other_rows && has_distinct_keys)
@@ -162,7 +162,7 @@ impl<S: Sink> Delivery<'_, S> {
         mut candidates: RangeSet<u64>,
     ) -> Result<Verdicts, Error> {
         let (write, mode, mut verdicts) = (self.write, self.prepare.mode, Verdicts::default());
-        let checks_deletes = self.deletes_only_own_keys();
+        let checks_deletes = self.deletes_only_own_keys(rows);
         let is_second = self.prepare.settled().pass == Pass::Second;
         let is_repeated_delete = |op| is_second && op == Op::Delete;
         if !is_second

@@ -102,7 +102,8 @@ impl Pending {
         // The ledger decides by a key's state, which says nothing about its intermediate changes.
         let has_changes = write.info.snapshot_of.len() < write.views.len();
         let is_reordered = self.is_repeated || (self.is_interrupted && has_changes);
-        let nets = prepare.mode.shares_target() || (prepare.mode.is_leased() && is_reordered);
+        let nets =
+            prepare.sends_deletes_first(&segments) || (prepare.mode.is_leased() && is_reordered);
         let mut reader = prepare.batch(&rows_of(write, info, segments), write.net || nets)?;
         reader.replace_snapshots(is_replaced);
         reader.resync_of = [self.resync_of(), self.merged.clone()].concat();

@@ -68,7 +68,7 @@ pub(super) enum Shape {
     /// Keys with the same value share one record. A delete meets a conflict until a put has followed
     /// its first attempt.
     Merging,
-    /// Like `Merging`, but the sink shares the target, and all of its views write to one collection.
+    /// Like `Merging`, but the sink shares the target.
     SharedMerging,
     /// A receiver of events, which keeps the newest one for each key.
     Events,
@@ -324,18 +324,19 @@ impl Scenario {
         variants
     }
 
-    /// A sink orders its rows by view, so only references to an earlier view can work. Only a shared
-    /// target gets the deletes of all views first, so no other can merge the records of two views.
+    /// A sink orders its rows by view, so only references to an earlier view can work. A caseless or
+    /// merging target has the records of all views in one collection.
     fn has_sound_views(&self) -> bool {
         match self.shape {
             _ if self.second_view.is_none() => true,
-            Shape::Plain | Shape::Shared | Shape::SharedMerging => true,
+            Shape::Plain | Shape::Shared | Shape::Merging | Shape::SharedMerging => true,
+            Shape::Caseless => true,
             Shape::Events | Shape::TrackedEvents => true,
             Shape::Parents => rows_of(&self.history).all(|(key, value)| match value {
                 Value::ChildOf(parent) => self.view_of(parent) < self.view_of(key),
                 _ => true,
             }),
-            Shape::NoClear | Shape::Unique | Shape::Caseless | Shape::Merging => false,
+            Shape::NoClear | Shape::Unique => false,
         }
     }
 

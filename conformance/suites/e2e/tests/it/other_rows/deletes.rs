@@ -351,3 +351,32 @@ async fn a_resync_repeats_the_put_that_was_confirmed_before_a_crash() {
     fixture.run(run).await.assert(0, &[SENT_AGAIN]);
     assert_eq!(fixture.keys("main"), "b c");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
+async fn a_row_that_moves_between_two_views_of_one_collection_stays() {
+    for has_history in [true, false] {
+        let fixture = Fixture::new(Quirks {
+            single_index: Some("t"),
+            ..Quirks::default()
+        })
+        .await;
+        fixture.configure(&["t", "u"]);
+        fixture.sql("INSERT INTO u VALUES ('c', 'three')").await;
+        let run = "run --once --set verify.on_start=false";
+        fixture.run(run).await.assert(0, &[]);
+
+        let moves = [
+            "DELETE FROM u WHERE k = 'c'",
+            "INSERT INTO t VALUES ('c', 'three')",
+            "DELETE FROM t WHERE k = 'a'",
+            "INSERT INTO u VALUES ('a', 'one')",
+        ];
+        fixture.world.sql(&moves).await.unwrap();
+        if !has_history {
+            fixture.lose_history().await;
+        }
+        fixture.run(run).await.assert(0, &[]);
+        assert_eq!(fixture.keys("main"), "a b c", "history: {has_history}");
+    }
+}
