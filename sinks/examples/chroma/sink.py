@@ -11,7 +11,7 @@ class Chroma(KeyedSink):
     def call(self, action: str, **body: object) -> Any:
         found = http.get(f"{self.config['url']}/{self.view.name}").raise_for_status(404)
         if not found.ok and action == "get":
-            return {"ids": [], "documents": []}
+            return {"ids": [], "documents": [], "metadatas": []}
         return http.post(f"{self.config['url']}/{found.raise_for_status().json()['id']}/{action}", json=body).raise_for_status().json()
 
     def create_target(self, view: View) -> http.Response:
@@ -23,12 +23,12 @@ class Chroma(KeyedSink):
 
     def put(self, rows: list[Change]) -> None:
         stored = self.call("get", ids=[row.key[0] for row in rows])
-        texts = dict(zip(stored["ids"], stored["documents"]))
+        texts = {id: text for id, text, tags in zip(stored["ids"], stored["documents"], stored["metadatas"]) if (tags or {}).get("model") == self.config["model"]}
         if new := {row.key[0]: row.row["body"] for row in rows if texts.get(row.key[0]) != row.row["body"]}:
             request = {"model": self.config["model"], "input": [text or " " for text in new.values()]}
             response = http.post(self.config["embeddings_url"], json=request, headers={"authorization": "Bearer {{secret:openai}}"})
             vectors = [item["embedding"] for item in response.raise_for_status().json()["data"]]
-            self.call("upsert", ids=[*new], documents=[*new.values()], embeddings=vectors)
+            self.call("upsert", ids=[*new], documents=[*new.values()], embeddings=vectors, metadatas=[{"model": request["model"]}] * len(new))
 
     def delete(self, keys: list[Change]) -> None:
         self.call("delete", ids=[key.key[0] for key in keys])
