@@ -187,6 +187,18 @@ impl Entry {
         }
     }
 
+    /// Like [`Self::has_row`], but compares only the columns that both the dead letter and `view` have.
+    pub fn has_values(&self, view: &View, chunk: &Chunk, row: usize) -> bool {
+        if chunk.op(row) == Op::Delete {
+            return self.change.op == "delete";
+        }
+        let Some(stored) = &self.text else {
+            return false;
+        };
+        let is_equal = |(column, value)| stored.get(column).is_none_or(|stored| stored == value);
+        self.change.op == "put" && texts(view, chunk, row).iter().all(is_equal)
+    }
+
     /// Returns the values of the key columns, or `None` if the view has no key or the entry
     /// predates `key_columns`. Internal to the host.
     #[doc(hidden)]

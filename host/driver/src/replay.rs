@@ -16,6 +16,7 @@ use mz_sink_protocol::delivery::Origin;
 use mz_sink_protocol::pairing;
 use mz_sink_protocol::session::{SessionConfig, SessionError};
 use mz_sink_replay::events::EventKind;
+use mz_sink_replay::follow_up::{self, FollowUps};
 use mz_sink_replay::plan::for_current_rows;
 use mz_sink_replay::read::ReplayOptions;
 use mz_sink_replay::{ReplayError, Replayed, Writes};
@@ -183,7 +184,12 @@ async fn attempt<C: Source, S: Sink>(
     if options.is_rehearsal {
         let opened = open(source, writer, config).await?;
         let opened = opened.ok_or(ReplayError::NothingCommitted)?;
-        return read_all(source, &shared, job, &opened, entries, share).await;
+        let replayed = read_all(source, &shared, job, &opened, entries, share).await?;
+        let (events, current, mut follow_ups) = split_events(replayed, config, &opened);
+        let following = Vec::from_iter(events.iter().filter_map(|run| follow_ups.after(run)));
+        let mut replayed = [events, following, current].concat();
+        follow_up::settle(&mut replayed);
+        return Ok(replayed);
     }
     let inspection = inspect_any_environment(source, writer, config).await?;
     let prefetches =
@@ -205,25 +211,21 @@ async fn attempt<C: Source, S: Sink>(
             replayed.extend(remaining.await?);
             Ok::<_, ReplayFailure>(replayed)
         };
-        let mut replayed = claim.renew_during(&shared, read).await??;
+        let replayed = claim.renew_during(&shared, read).await??;
         let writer = shared.get_mut();
-        // Write the original events before the views' current rows, which are newer.
-        replayed.sort_by_key(|group| group.events.is_none());
-        let current = replayed.split_off(replayed.partition_point(|group| group.events.is_some()));
+        let (events, current, mut follow_ups) = split_events(replayed, config, &opened);
         let mut write = GroupWrite {
             writer,
             job,
             opened: &opened,
             delivered: &mut delivered,
         };
-        for run in replayed {
-            let next = claim.next()?;
-            write.run(&claim, vec![run], None, &next).await?;
-            claim.stored = next;
-            // Reopen the sink, so that it does not mistake the next write for a retry of the
-            // previous write.
-            let reopened = write.writer.open(&opened.views).await;
-            reopened.map_err(|error| SessionError::of_sink("open", error))?;
+        for run in events {
+            write.run_and_continue(&mut claim, run).await?;
+            let sent = write.delivered.last();
+            if let Some(rows) = sent.and_then(|sent| follow_ups.after(sent)) {
+                write.run_and_continue(&mut claim, rows).await?;
+            }
         }
         let next = writes.next_for(&current)?;
         Ok(write
@@ -231,6 +233,7 @@ async fn attempt<C: Source, S: Sink>(
             .await?)
     }
     .await;
+    follow_up::settle(&mut delivered);
     if let Err(failure) = outcome {
         release(shared.get_mut(), &claim.stored, &writes).await;
         if let Some(out) = hooks.delivered {
@@ -239,6 +242,19 @@ async fn attempt<C: Source, S: Sink>(
         return Err(failure);
     }
     Ok(delivered)
+}
+
+/// Separates the original events from the views' current rows, which are newer and are written later.
+fn split_events(
+    replayed: Vec<Replayed>,
+    config: &SessionConfig,
+    opened: &Opened,
+) -> (Vec<Replayed>, Vec<Replayed>, FollowUps) {
+    let groups = replayed.into_iter();
+    let (mut events, mut current): (Vec<_>, Vec<_>) =
+        groups.partition(|group| group.events.is_some());
+    let follow_ups = FollowUps::plan(&config.sink_id, &opened.views, &mut events, &mut current);
+    (events, current, follow_ups)
 }
 
 /// The writes of a replay that has claimed its sink.
@@ -251,6 +267,21 @@ struct GroupWrite<'a, 'w, S> {
 }
 
 impl<S: Sink> GroupWrite<'_, '_, S> {
+    /// Writes `group` as one batch, and keeps the claim for another write.
+    async fn run_and_continue(
+        &mut self,
+        claim: &mut HeldCheckpoint<'_>,
+        group: Replayed,
+    ) -> Result<(), ReplayFailure> {
+        let next = claim.next()?;
+        self.run(claim, vec![group], None, &next).await?;
+        claim.stored = next;
+        // Reopen the sink, so that it does not mistake the next write for a retry of this one.
+        let reopened = self.writer.open(&self.opened.views).await;
+        reopened.map_err(|error| SessionError::of_sink("open", error))?;
+        Ok(())
+    }
+
     /// Writes the rows of `replayed` as one batch, and records which of them the sink rejects.
     async fn run(
         &mut self,

@@ -16,6 +16,7 @@ use mz_sink_compare::verification::Verification;
 use mz_sink_protocol::batch::SinkError;
 use mz_sink_protocol::catalog::{CatalogError, ObjectName};
 use mz_sink_protocol::checkpoint::Checkpoint;
+use mz_sink_protocol::dead_letter::Entry;
 use mz_sink_protocol::delivery::DeliveryMode;
 use mz_sink_protocol::evolution::SchemaPolicy;
 use mz_sink_protocol::ledger::{self, BucketSums, Report, Status, SumRequest};
@@ -340,6 +341,23 @@ impl<'a, S: Sink> Writer<'a, S> {
             _ => ledger::remove_tag(claim),
         }
         Ok(())
+    }
+
+    /// Returns the ids of the `letters` that the ledger of the checkpoint `stored` shows as the last
+    /// events of their keys.
+    pub(crate) async fn last_events(
+        &mut self,
+        stored: &str,
+        views: &[View],
+        letters: &[Entry],
+    ) -> BTreeSet<String> {
+        let Some(ledger) = &mut self.ledger else {
+            return BTreeSet::new();
+        };
+        // Without the ledger's help, the caller only has to read more keys from their views.
+        let tag = ledger::tag(stored);
+        let found = ledger.last_events(tag.as_deref(), views, letters).await;
+        found.unwrap_or_default()
     }
 
     /// Writes the rows of `write`, and replaces its expected checkpoint by its next one.

@@ -115,6 +115,8 @@ pub enum Stays {
     /// The row has left the view, and its record in a shared target may be another writer's.
     #[doc(hidden)]
     PossibleLeftover,
+    /// The event is outdated, and the receiver has not accepted the current row that must follow it.
+    NoFollowUp,
 }
 
 impl std::fmt::Display for Stays {
@@ -148,6 +150,10 @@ impl std::fmt::Display for Stays {
             Self::PossibleLeftover => {
                 "its record may be another writer's, so the sink does not delete it; print its key \
                  with `mz-wasm-sink dlq show`, check the record in the target, and then discard it"
+            }
+            Self::NoFollowUp => {
+                "the event was sent, but it is outdated, and the sink rejected the current row that must \
+                 follow it; fix the receiver, and replay it again"
             }
             Self::NullKey => {
                 "the object still holds a row with NULL in its key; change that, or discard it"

@@ -16,9 +16,13 @@ use mz_sink_protocol::release::{StreamError, resume_as_of};
 use mz_sink_protocol::types::{Envelope, Frontier, Op, Timestamp, View};
 use mz_sink_protocol::{keys, netting};
 
+use crate::follow_up::is_placeholder;
 use crate::{ReplayError, Replayed, Stays, kept};
 use aliases::Aliases;
 pub(crate) use first_rows::FirstRows;
+
+/// The ordinal of the first row that follows an outdated event. No timestamp has so many changes.
+const FOLLOW_UP_ORDINAL: u32 = 1 << 30;
 
 /// Determines the rows to write for the selected dead letters of one view.
 #[derive(Debug)]
@@ -41,8 +45,8 @@ pub struct ViewReplay {
     entries: Vec<Entry>,
     /// The correlation keys for which no row of the view has been read yet.
     missing: BTreeSet<String>,
-    /// The correlation keys to replay. The value is true if the key has a dead letter at the last
-    /// committed timestamp.
+    /// The correlation keys to replay. The value is true if a change at the last committed timestamp
+    /// may be written: it is the dead letter, or it must follow an outdated event.
     selected: BTreeMap<String, bool>,
     /// Maps normalized keys to indexes into `entries`. Used only when repairing a target with typed
     /// values, because a key read back from such a target may have lost array bounds or a JSON
@@ -77,7 +81,8 @@ impl ViewReplay {
             if time >= frontier {
                 return Err(ReplayError::TooEarly { frontier, time });
             }
-            *selected.entry(entry.key.clone()).or_default() |= time == last;
+            *selected.entry(entry.key.clone()).or_default() |=
+                time == last || is_placeholder(entry);
         }
         let just_duplicated = entries
             .iter()
@@ -209,7 +214,7 @@ impl ViewReplay {
             Envelope::Upsert => {
                 self.keep_absent(&entries);
                 self.delete_missing(&entries);
-                self.one_row_per_key()
+                self.one_row_per_key(&entries)
             }
             Envelope::Diff => {
                 self.repeat_changes(&entries);
@@ -223,7 +228,7 @@ impl ViewReplay {
 
     /// Returns the latest row of each replayable key. Sets the timestamp of every row to the last
     /// committed timestamp.
-    fn one_row_per_key(&mut self) -> Vec<Chunk> {
+    fn one_row_per_key(&mut self, entries: &[Entry]) -> Vec<Chunk> {
         let mut rows = self.rows.empty_like();
         for row in 0..self.rows.rows() {
             let key = keys::correlation_key(&self.sink_id, &self.view, &self.rows, row);
@@ -232,7 +237,10 @@ impl ViewReplay {
             }
         }
         let mut chunks = netting::net(&[Arc::new(rows)], &self.view.key);
-        for (slot, ordinal) in chunks.iter_mut().flat_map(|c| &mut c.ordinals).zip(0..) {
+        // A row that follows an outdated event must not have the idempotency key of the key's last event.
+        let follows_events = entries.iter().any(is_placeholder);
+        let first = if follows_events { FOLLOW_UP_ORDINAL } else { 0 };
+        for (slot, ordinal) in chunks.iter_mut().flat_map(|c| &mut c.ordinals).zip(first..) {
             *slot = ordinal;
         }
         let times = chunks.iter_mut().flat_map(|c| &mut c.timestamps);

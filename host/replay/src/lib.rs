@@ -5,7 +5,8 @@
 //! committed frontier `F`, so that the target then equals `SELECT ... AS OF F - 1` for this key. A
 //! key that changed at `F - 1` itself has to wait, unless that change is the dead letter. With the
 //! diff envelope, [`CountedReplay`] corrects the row's count in the same way. An event sink gets
-//! the original [events], with their timestamps, ordinals and ids.
+//! the original [events], with their timestamps, ordinals and ids, and then the
+//! [current rows](follow_up) of the keys whose events are outdated.
 //!
 //! A replay never moves the frontier. It claims a new epoch as a worker does, and releases the sink
 //! with its last write, so that a running worker can continue.
@@ -17,6 +18,7 @@ mod error;
 mod event_form;
 #[doc(hidden)]
 pub mod events;
+pub mod follow_up;
 mod kept;
 mod keyed;
 mod outcome;

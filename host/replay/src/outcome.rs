@@ -20,7 +20,7 @@ pub struct Replayed {
     /// The rows to write to the sink.
     pub rows: Vec<Arc<Chunk>>,
     /// Why dead letters must remain, by correlation key (upsert) or by id (diff).
-    stays: BTreeMap<String, Stays>,
+    pub(super) stays: BTreeMap<String, Stays>,
     /// The form of the events, if `rows` are the dead letters' original events. Such rows need a
     /// separate write. Internal.
     #[doc(hidden)]
@@ -31,7 +31,7 @@ pub struct Replayed {
     /// The view's name and the timestamp range of the dead letters that must not be replayed again,
     /// because the target would count their rows twice.
     pub(super) unrepeatable: Option<(String, (Timestamp, Timestamp))>,
-    view: u32,
+    pub(super) view: u32,
     refused: usize,
 }
 

@@ -1,18 +1,21 @@
 //! Divides the dead letters of a replay into events, which are sent as they were, and keys or rows
 //! that are written as their view has them now.
 
+use std::collections::BTreeSet;
+
 use mz_sink_protocol::catalog::{CatalogError, Object};
 use mz_sink_protocol::dead_letter::Entry;
 use mz_sink_protocol::session::{SessionConfig, SessionError};
 use mz_sink_protocol::types::{Envelope, View};
 
 use super::read::{Committed, ReplayOptions, ViewRead};
-use super::{ReplayError, Replayed, events};
+use super::{ReplayError, Replayed, events, follow_up};
 
 /// How far the catalog's write frontier may trail a view's changes, in milliseconds.
 const CATALOG_LAG_MS: u64 = 60_000;
 
-/// Returns the events among `entries`, and a read for each view that has other entries.
+/// Returns the events among `entries`, and a read for each view that has other entries or events
+/// that may be outdated. `current` has the ids of the events that are known to be their keys' last.
 ///
 /// # Errors
 /// Returns an error if an entry is not this sink's or not committed, or its view awaits a snapshot.
@@ -20,6 +23,7 @@ pub fn plan<E: From<ReplayError> + From<SessionError>>(
     committed: Committed<'_>,
     config: &SessionConfig,
     entries: Vec<Entry>,
+    current: &BTreeSet<String>,
     options: ReplayOptions,
 ) -> Result<(Vec<Replayed>, Vec<ViewRead>), E> {
     let frontier = committed.frontier()?;
@@ -36,8 +40,14 @@ pub fn plan<E: From<ReplayError> + From<SessionError>>(
             return Err(ReplayError::TooEarly { frontier, time }.into());
         }
         if sends_events || options.pairs_rows {
-            let view = (index as u32, view);
-            let events = events::take(&mut entries, view, config.envelope, options.pairs_rows);
+            let indexed = (index as u32, view);
+            let events = events::take(
+                &mut entries,
+                indexed,
+                config.envelope,
+                options.pairs_rows,
+                current,
+            );
             replayed.extend(events);
         }
         if entries.is_empty() {
@@ -71,7 +81,7 @@ fn backdate_replaced(entries: &mut [Entry], object: &Object) {
 }
 
 /// Returns the configuration for reading the current rows of `entries`. If the sink gets previous
-/// rows and an entry holds only a duplicated key, the result uses the upsert envelope, because only that
+/// rows and an entry stands only for a key, the result uses the upsert envelope, because only that
 /// envelope yields a key's current row.
 pub fn for_current_rows<'a>(
     config: &SessionConfig,
@@ -79,7 +89,8 @@ pub fn for_current_rows<'a>(
     entries: impl IntoIterator<Item = &'a Entry>,
 ) -> SessionConfig {
     let mut config = config.clone();
-    if options.pairs_rows && entries.into_iter().any(Entry::is_duplicated_key) {
+    let is_key = |entry: &Entry| entry.is_duplicated_key() || follow_up::is_placeholder(entry);
+    if options.pairs_rows && entries.into_iter().any(is_key) {
         config.envelope = Envelope::Upsert;
     }
     config

@@ -89,11 +89,10 @@ impl Entries {
             .is_some_and(|version| version.state != State::Deleted)
     }
 
-    /// Whether the key's last change is the one at `time`, and is not known to have been delivered.
-    pub fn is_in_doubt_at(&self, time: Timestamp) -> bool {
-        self.newest().is_some_and(|last| {
-            last.time == time && matches!(last.state, State::InFlight | State::Rejected)
-        })
+    /// Returns the time of the key's last change, unless that is known to have been delivered.
+    pub fn doubt(&self) -> Option<Timestamp> {
+        let last = self.newest()?;
+        matches!(last.state, State::InFlight | State::Rejected).then_some(last.time)
     }
 
     /// Returns the newest confirmed entry.

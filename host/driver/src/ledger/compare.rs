@@ -246,7 +246,8 @@ impl ViewRows<'_> {
             .unzip();
         let found = self.log.look_up(&table.runs, &keys).await?;
         let last = keys.into_iter().zip(newest).zip(found);
-        let last = last.filter(|((_, letter), entries)| entries.is_in_doubt_at(letter.change.time));
+        let last =
+            last.filter(|((_, letter), entries)| entries.doubt() == Some(letter.change.time));
         Ok(last.map(|(letter, _)| letter).collect())
     }
 

@@ -2,17 +2,19 @@
 //!
 //! These rows have no timestamp that orders them among the worker's changes, so their keys stay *in
 //! doubt* (the ledger does not know what the target holds) until they change again or a resync
-//! resends them. The exception is a replayed event that is still the last change of its key. A leased
-//! sink's entries need no timestamp, so its rows are recorded like a piece.
+//! resends them. The exceptions are a replayed event that is still the last change of its key, and the
+//! current row that follows an outdated one. A leased sink's entries need no timestamp, so its rows are recorded like a piece.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use mz_sink_protocol::dead_letter::Entry;
 use mz_sink_protocol::ledger::{Layout, RowCodec, State, Version};
 use mz_sink_protocol::session::Write;
-use mz_sink_protocol::types::Op;
+use mz_sink_protocol::types::{Op, Timestamp, View};
 
 use super::compare::sort_memory;
+use super::letters::key_of;
 use super::log::Sorter;
 use super::rejections::Rejections;
 use super::{Error, Ledger, MISMATCHED};
@@ -22,6 +24,8 @@ use crate::batch::Prepare;
 pub(super) struct Replayed {
     view: String,
     key: Vec<u8>,
+    time: Timestamp,
+    /// The entry that replaces the key's doubt once the event is delivered.
     version: Version,
     /// The event's position in the command's write.
     position: u64,
@@ -49,6 +53,44 @@ impl Ledger {
         self.migrate(&write.views).await.map(drop)
     }
 
+    /// Returns the ids of the `letters` that are the last events of their keys, if the ledger
+    /// belongs to the checkpoint with `tag`.
+    pub(crate) async fn last_events(
+        &mut self,
+        tag: Option<&str>,
+        views: &[View],
+        letters: &[Entry],
+    ) -> Result<BTreeSet<String>, Error> {
+        let mut ids = BTreeSet::new();
+        if !self.mode.sends_events() {
+            return Ok(ids);
+        }
+        self.log.peek().await?;
+        if !self.log.manifest.belongs_to(tag) {
+            return Ok(ids);
+        }
+        for view in views {
+            let Some(table) = self.table(view).cloned() else {
+                continue;
+            };
+            let codec = self.codec(view);
+            // The ledger has no entry for a withheld row, only for the row that was sent instead.
+            let events = letters
+                .iter()
+                .filter(|letter| letter.view == view.name && !letter.is_withheld());
+            let (events, keys): (Vec<_>, Vec<_>) = events
+                .filter_map(|letter| Some((letter, key_of(letter, view, &codec)?)))
+                .unzip();
+            let found = self.log.look_up(&table.runs, &keys).await?;
+            for (event, entries) in events.into_iter().zip(found) {
+                if entries.doubt() == Some(event.change.time) {
+                    ids.insert(event.id.clone());
+                }
+            }
+        }
+        Ok(ids)
+    }
+
     async fn last_changes(&mut self, write: &Write) -> Result<Vec<Replayed>, Error> {
         let (mut replayed, mut positions) = (Vec::new(), 0..);
         // The merge that confirms them would also confirm the marks of an unfinished batch.
@@ -62,13 +104,16 @@ impl Ledger {
             let records = self.records(view, &rows).await?.into_iter();
             let mut codec = self.codec(view);
             for ((row, (version, record)), position) in records.enumerate().zip(&mut positions) {
-                if has_layout && record.entries.is_in_doubt_at(version.time) {
-                    let (view, mut key) = (view.name.clone(), Vec::new());
+                // A key's current row is dated at the committed frontier, which is after its doubt.
+                let doubt = record.entries.doubt().filter(|time| *time <= version.time);
+                if has_layout && let Some(doubt) = doubt {
+                    let mut key = Vec::new();
                     codec.key(chunk, row, &mut key);
                     replayed.push(Replayed {
-                        view,
+                        view: view.name.clone(),
                         key,
-                        version,
+                        time: version.time,
+                        version: Version::new(doubt, version.state),
                         position,
                     });
                 }
@@ -87,7 +132,7 @@ impl Ledger {
         let mut replayed = std::mem::take(&mut self.replayed);
         replayed.retain(|event| {
             let is_rejected =
-                |all: &Arc<Rejections>| all.contains(&event.view, &event.key, event.version.time);
+                |all: &Arc<Rejections>| all.contains(&event.view, &event.key, event.time);
             is_settled(event.position) && !self.rejections.as_ref().is_some_and(is_rejected)
         });
         for view in write.views.iter() {

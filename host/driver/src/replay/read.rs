@@ -16,10 +16,11 @@ use crate::budget::BudgetShare;
 use crate::cursor::{Consumer, Cursor, ReadPlan, SnapshotCost, hold_present};
 use crate::look_up::run;
 use crate::open::Opened;
+use crate::sink::Sink;
 use crate::source::Source;
 use crate::writer::Writer;
 
-pub(super) async fn read_all<S>(
+pub(super) async fn read_all<S: Sink>(
     source: &mut impl Source,
     sink: &Mutex<Writer<'_, S>>,
     job: &Job<'_, S>,
@@ -27,8 +28,18 @@ pub(super) async fn read_all<S>(
     entries: Vec<Entry>,
     share: Option<&BudgetShare>,
 ) -> Result<Vec<Replayed>, ReplayFailure> {
-    let (mut replayed, reads) =
-        plan::<ReplayFailure>(opened.committed(), job.config, entries, job.options)?;
+    let current = sink
+        .lock()
+        .await
+        .last_events(&opened.stored, &opened.views, &entries)
+        .await;
+    let (mut replayed, reads) = plan::<ReplayFailure>(
+        opened.committed(),
+        job.config,
+        entries,
+        &current,
+        job.options,
+    )?;
     for mut read in reads {
         let (found, view) = (&opened.objects[read.index], &opened.views[read.index]);
         let mut measured: Option<ReadPlan<'_>> = None;

@@ -91,7 +91,10 @@ fn a_dead_letter_beyond_the_views_own_time_is_from_a_replaced_view_and_is_replay
         let entries = dead_letters(Envelope::Upsert, &[change(TOMORROW, 1, "old")]);
         let planned = committed(100, Some(Frontiers { read: 0, write }), |committed| {
             let options = ReplayOptions::default();
-            crate::plan::plan::<Box<dyn std::error::Error>>(committed, &config, entries, options)
+            let current = Default::default();
+            crate::plan::plan::<Box<dyn std::error::Error>>(
+                committed, &config, entries, &current, options,
+            )
         });
         match planned {
             Ok((_, mut reads)) => assert!(is_replayed && reads[0].start().is_ok()),

@@ -197,7 +197,8 @@ impl Oracle {
             if self.scenario.is_foreign(key) {
                 found.push(Violation::ForeignDelete);
             }
-            if !shape.sends_events() {
+            // An outdated event may have replaced a newer one at its receiver.
+            if !shape.sends_events() || time < self.accepted_at[key] {
                 self.forget(|other| shape.record_of(other) == shape.record_of(key));
             }
             self.delivered.extend(request.is_reported.then_some(change));

@@ -56,7 +56,7 @@ pub fn run(mut arguments: Arguments) -> Result<(), Failure> {
         if superseded > 0 {
             output::print(&format!(
                 "note: a later change has superseded {}. A keyed sink writes the current row. An \
-                 event sink sends the outdated event, unless you discard those that `dlq list` marks\n",
+                 event sink sends the outdated event, and then the current row\n",
                 counted(superseded)
             ))?;
         }

@@ -89,8 +89,9 @@ async fn rejected_events_are_kept_by_default_and_replayed_as_they_were() {
     terminate(host).await;
 
     let replayed = site.replayed().await;
-    assert_eq!(replayed.len(), 3);
-    assert_eq!(BTreeSet::from_iter(replayed), *refused.lock().unwrap());
+    // The current row of the key 1 and the delete of the key 2 follow their outdated events.
+    assert_eq!(replayed.len(), 5);
+    assert!(BTreeSet::from_iter(replayed).is_superset(&refused.lock().unwrap()));
     let view = site.world.contents(super::ORDERS).await.unwrap();
     assert_eq!(e2e::mirror(&site.receiver).unwrap(), view);
 }

@@ -21,6 +21,7 @@ mod notifications;
 mod numbers;
 mod once;
 mod other_protocols;
+mod outdated_events;
 mod previous_rows;
 mod queries;
 mod removed_views;

@@ -93,7 +93,7 @@ async fn rows_come_and_go(settings: &[&str]) {
         body.contains("secret c").then_some(413)
     });
     site.command("dlq replay --all --yes", 1).await;
-    assert_eq!(site.sent_values(), ["secret b"]);
+    assert_eq!(site.sent_values(), ["secret b", "deleted"]);
     assert_eq!(site.kept_values("").await, ["secret c"]);
     site.command("dlq discard --all --yes", 0).await;
     assert!(site.json_of("dlq list --json").await.is_empty());
@@ -146,7 +146,8 @@ async fn rows_that_arrive_together_are_kept_and_replayed_with_distinct_keys() {
     assert_eq!(site.kept_values("").await, ["x", "z"]);
 
     let keys = BTreeSet::from_iter(site.replayed().await.into_iter().map(|(key, _)| key));
-    assert_eq!(keys.len(), 2);
+    assert_eq!(keys.len(), 3);
+    assert_eq!(site.sent_values().last().unwrap(), "y");
     assert!(site.kept_values("").await.is_empty());
 }
 
