@@ -12,6 +12,7 @@ mod allocator;
 mod commands;
 mod format;
 mod help;
+mod long_url;
 mod memory_guard;
 mod misplaced_url;
 mod output;
@@ -174,7 +175,7 @@ fn main() -> ExitCode {
         Command::Serve(serve) => serve.log_format,
         _ => LogFormat::Text,
     };
-    let checked = misplaced_url::check(&command, &matches);
+    let checked = long_url::check(&matches).and_then(|()| misplaced_url::check(&command, &matches));
     if let Err(error) = checked.and_then(|()| invocation.refuse_placeholders()) {
         telemetry::start(format);
         report(&error, format);

@@ -16,6 +16,7 @@ use mz_sink_protocol::session::SessionError;
 use mz_sink_protocol::types::{Envelope, Guarantee, View};
 use mz_sink_runtime::deployment::load_component;
 use mz_sink_runtime::escape::one_line;
+use mz_sink_runtime::escape::without_tokens;
 use mz_sink_runtime::{Deployment, Failure, Worker, WorkerContext, load, random_seed};
 use mz_sink_sandbox::Engine;
 use mz_sink_source::Session;
@@ -146,7 +147,10 @@ impl DevSession {
         } else {
             let grants = config.grants.http.iter();
             for grant in grants.filter(|grant| Some(&*grant.url) != config.emulated_embeddings()) {
-                lines += &format!("The target is the REAL server {}\n", grant.url);
+                lines += &format!(
+                    "The target is the REAL server {}\n",
+                    without_tokens(&grant.url)
+                );
             }
         }
         for (name, connection) in &config.postgres {

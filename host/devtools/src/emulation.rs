@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use mz_sink_config::input;
 use mz_sink_config::{ComponentPlace, Config, Emulator};
 use mz_sink_runtime::Failure;
+use mz_sink_runtime::escape::without_tokens;
 use mz_sink_runtime::scaffold::Overrides;
 use simulators::{kv, receiver, turbopuffer};
 
@@ -72,7 +73,7 @@ impl Emulation {
             let message = format!(
                 "does not cover {}, which the sink may reach, so the test would write to the real \
                  server; add it, for example with \"receiver\", which accepts every request",
-                grant.url
+                without_tokens(&grant.url)
             );
             return Err(config.wrong("test.emulate", message).into());
         }

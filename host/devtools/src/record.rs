@@ -13,8 +13,8 @@ use mz_sink_protocol::session::{SessionConfig, SessionError};
 use mz_sink_protocol::statements;
 use mz_sink_protocol::typed::catalog_name;
 use mz_sink_protocol::types::{ColumnType, Envelope, Timestamp};
-use mz_sink_runtime::Failure;
 use mz_sink_runtime::materialize::Materialize;
+use mz_sink_runtime::{Failure, private_file};
 
 /// What to record, and where.
 pub struct RecordOptions<'a> {
@@ -206,7 +206,7 @@ impl Recording<'_> {
         }
         // The second progress closes the snapshot.
         if self.progress > 1 && self.until.is_none() {
-            let out = BufWriter::new(File::create(self.options.out)?);
+            let out = BufWriter::new(private_file::create(self.options.out)?);
             let mut snapshot = std::mem::replace(&mut self.file, out).into_inner()?;
             snapshot.rewind()?;
             io::copy(&mut snapshot, &mut self.file)?;

@@ -3,27 +3,29 @@
 /// The placeholder that is shown instead of a value that may be secret.
 pub const HIDDEN: &str = "HIDDEN";
 
-/// The minimum length of a URL path segment that may be a token. Shorter segments are assumed to be
-/// names.
-const MIN_TOKEN_BYTES: usize = 20;
-
-/// Hides the segments of a URL's path that look like tokens, as in Slack's webhook URLs. A segment
-/// looks like a token if it is long and contains an upper-case letter or a digit.
+/// Reduces a URL to its origin, followed by `/HIDDEN` if it has a path, a query or a fragment. Any
+/// part of those can be a token, as in the URL of a webhook. The URL need not be valid.
 pub fn without_tokens(url: &str) -> String {
-    let is_token = |segment: &str| {
-        segment.len() >= MIN_TOKEN_BYTES
-            && segment.contains(|c: char| c.is_uppercase() || c.is_ascii_digit())
+    let (scheme, rest) = match url.split_once("://") {
+        Some((scheme, rest)) if !scheme.contains(['/', '?', '@']) => (format!("{scheme}://"), rest),
+        _ => (String::new(), url),
     };
-    // The path begins after the third slash.
-    let segments = url.split('/').enumerate();
-    let shown = segments.map(|(at, segment)| {
-        if at > 2 && is_token(segment) {
-            HIDDEN
-        } else {
-            segment
-        }
+    let (authority, tail) = rest.split_at(rest.find(['/', '\\', '?', '#']).unwrap_or(rest.len()));
+    let host = authority.rsplit('@').next().unwrap_or_default();
+    if matches!(tail, "" | "/") {
+        format!("{scheme}{host}{tail}")
+    } else {
+        format!("{scheme}{host}/{HIDDEN}")
+    }
+}
+
+/// Whether an HTTP URL has a path or a query, and so may contain a token.
+pub fn may_have_token(url: &str) -> bool {
+    let is_http = ["http://", "https://"].iter().any(|scheme| {
+        let start = url.get(..scheme.len());
+        start.is_some_and(|start| start.eq_ignore_ascii_case(scheme))
     });
-    Vec::from_iter(shown).join("/")
+    is_http && without_tokens(url).ends_with(&format!("/{HIDDEN}"))
 }
 
 #[cfg(test)]
@@ -31,15 +33,30 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tokens_are_hidden_but_hosts_and_names_are_not() {
-        for token in [
-            "aBcDeFgHiJkLmNoPqRsTuVwX",
-            "0b9d6c1e-52af-4c07-9e3a-7f1d2c8b4a65",
+    fn only_the_origin_of_a_url_is_shown() {
+        for (url, shown) in [
+            ("https://h/catch/123456/3q7lm2v", "https://h/HIDDEN"),
+            ("https://h:8443/abc", "https://h:8443/HIDDEN"),
+            ("https://h?key=abc", "https://h/HIDDEN"),
+            ("https://h/#abc", "https://h/HIDDEN"),
+            ("https://h\\abc", "https://h/HIDDEN"),
+            ("https://user:abc@h", "https://h"),
+            ("h/abc?next=https://other", "h/HIDDEN"),
+            ("http://[::1]:80/", "http://[::1]:80/"),
         ] {
-            let url = format!("https://h/services/T1/{token}/x");
-            assert_eq!(without_tokens(&url), "https://h/services/T1/HIDDEN/x");
+            assert_eq!(without_tokens(url), shown);
         }
-        let plain = "https://gcp-us-central1.example.com/v2/a_long_name_of_a_namespace";
-        assert_eq!(without_tokens(plain), plain);
+    }
+
+    #[test]
+    fn only_an_http_url_with_a_path_or_query_may_have_a_token() {
+        for (url, expected) in [
+            ("https://h/a", true),
+            ("HTTP://h?a", true),
+            ("https://h/", false),
+            ("postgres://h/database", false),
+        ] {
+            assert_eq!(may_have_token(url), expected, "{url}");
+        }
     }
 }

@@ -51,6 +51,8 @@ pub mod preparation;
 #[doc(hidden)]
 pub mod previous_rows;
 #[doc(hidden)]
+pub mod private_file;
+#[doc(hidden)]
 pub mod route;
 mod sandbox;
 pub mod scaffold;

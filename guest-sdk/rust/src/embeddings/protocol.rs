@@ -122,7 +122,6 @@ impl Embedder {
         body: &[u8],
     ) -> Result<Vec<Embedded>, (Fault, Error)> {
         let Transform {
-            endpoint,
             model,
             attribute,
             dimensions,
@@ -134,7 +133,7 @@ impl Embedder {
             } else {
                 Fault::Fatal
             };
-            let message = format!("{endpoint} returned {what}");
+            let message = format!("{} returned {what}", self.origin());
             (fault, Error::retryable("unexpected-embeddings", message))
         };
         let parsed: ResponseBody = serde_json::from_slice(body)
@@ -167,10 +166,18 @@ impl Embedder {
         all.ok_or_else(|| malformed("fewer embeddings than texts"))
     }
 
+    /// The endpoint for messages, without the path and query, which may hold a token.
+    fn origin(&self) -> &str {
+        let endpoint = self.settings.endpoint.as_str();
+        let host = endpoint.find("://").map_or(0, |at| at + "://".len());
+        let path = endpoint[host..].find(['/', '?', '#']);
+        path.map_or(endpoint, |at| &endpoint[..host + at])
+    }
+
     /// Interprets an HTTP failure. An embeddings request has no side effects, so it can be repeated
     /// even if it may have been sent.
     pub(super) fn unanswered(&self, error: HttpError) -> (Fault, Error) {
-        let endpoint = &self.settings.endpoint;
+        let endpoint = self.origin();
         let message = format!("the embeddings request to {endpoint} failed: {error}");
         match error {
             // Pass the denial on unchanged. The host's log names the configuration line to add.
@@ -184,7 +191,8 @@ impl Embedder {
     /// Interprets an error status. The service's message is quoted only for a test text, and never
     /// where it may contain part of the API key.
     pub(super) fn failed(&self, response: &Response, is_test: bool) -> (Fault, Error) {
-        let (endpoint, status) = (&self.settings.endpoint, response.status);
+        let endpoint = self.origin();
+        let status = response.status;
         let quote = if is_test && !matches!(status, 401 | 403) && !response.body.is_empty() {
             format!(" ({})", Refusal::of(response).quoted())
         } else {

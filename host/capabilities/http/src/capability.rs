@@ -1,6 +1,7 @@
 //! Connects the HTTP client to the sandbox.
 
 use mz_sink_config::Config;
+use mz_sink_message::redact::without_tokens;
 use mz_sink_preflight::Finding;
 use mz_sink_sandbox::{Capability, SetupError, StoreData};
 use wasmtime::component::Linker;
@@ -66,6 +67,6 @@ impl Capability for HttpClient {
 
     fn granted(config: &Config) -> Vec<String> {
         let grants = config.grants.http.iter();
-        grants.map(|grant| grant.url.clone()).collect()
+        grants.map(|grant| without_tokens(&grant.url)).collect()
     }
 }

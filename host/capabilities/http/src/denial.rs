@@ -1,6 +1,6 @@
 //! Denied requests. The guest gets only a code, and the operator gets the details.
 
-use mz_sink_message::redact::without_tokens;
+use mz_sink_message::redact::{HIDDEN, may_have_token, without_tokens};
 
 /// The denial code that a guest sees.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,10 +59,12 @@ impl Denial {
         let values = values.map(|value| format!("{value:?}"));
         let values = values.collect::<Vec<_>>().join(", ");
         // Redact tokens in the operator's URL, because a tenant can read the log.
+        let note = may_have_token(url).then(|| format!(", with its path in place of {HIDDEN}"));
+        let note = note.unwrap_or_default();
         let url = without_tokens(url);
         let text = format!(
             "{what}; to allow it, change its entry to \
-             `http = [{{ url = {url:?}, {setting} = [{values}] }}]` in [grants]"
+             `http = [{{ url = {url:?}, {setting} = [{values}] }}]` in [grants]{note}"
         );
         Self { code, text }
     }

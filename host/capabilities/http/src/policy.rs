@@ -145,10 +145,11 @@ impl HttpPolicy {
     pub(super) fn other_place(&self, url: &Url) -> Denial {
         let origin = origin(url);
         let places = self.0.iter().map(|grant| &grant.place);
-        let granted: Vec<_> = places
+        let mut granted: Vec<_> = places
             .filter(|place| place.origin == url.origin())
             .map(|place| without_tokens(&place.text))
             .collect();
+        granted.dedup();
         let what = match granted.is_empty() {
             true => format!("HTTP to {origin} is not granted to this sink"),
             false => format!(
@@ -325,7 +326,7 @@ mod tests {
                 "GET",
                 "https://a.example/a-row",
                 &[],
-                "at https://a.example, this sink may only reach https://a.example/v2/; to allow it, \
+                "at https://a.example, this sink may only reach https://a.example/HIDDEN; to allow it, \
                  add `http = [\"https://a.example/PATH\"]` in [grants], with only the path that it needs",
             ),
             (
@@ -333,16 +334,16 @@ mod tests {
                 "https://a.example/v2/a-row",
                 &[],
                 "PUT to https://a.example is not granted to this sink; to allow it, change its entry to \
-                 `http = [{ url = \"https://a.example/v2/\", methods = \
-                 [\"GET\", \"PUT\"] }]` in [grants]",
+                 `http = [{ url = \"https://a.example/HIDDEN\", methods = \
+                 [\"GET\", \"PUT\"] }]` in [grants], with its path in place of HIDDEN",
             ),
             (
                 "GET",
                 "https://a.example/v2/",
                 &["x-two"],
                 "the header x-two is not granted to this sink; to allow it, change its entry to \
-                 `http = [{ url = \"https://a.example/v2/\", headers = \
-                 [\"x-one\", \"x-two\"] }]` in [grants]",
+                 `http = [{ url = \"https://a.example/HIDDEN\", headers = \
+                 [\"x-one\", \"x-two\"] }]` in [grants], with its path in place of HIDDEN",
             ),
         ] {
             assert_eq!(denial(&grants, method, url, headers).unwrap().text, line);

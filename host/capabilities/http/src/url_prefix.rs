@@ -11,6 +11,7 @@
 //! An entry with a path never matches a URL that some server could read as another path: see
 //! [`reading`]. There are no wildcards, and an entry has no user, query or fragment.
 
+use mz_sink_message::redact::without_tokens;
 use url::{Origin, Url};
 
 use super::config_error::PolicyError;
@@ -35,7 +36,7 @@ impl UrlPrefix {
             entry: if text.contains(['@', '?']) {
                 "...".into()
             } else {
-                text.into()
+                without_tokens(text)
             },
             reason: reason.into(),
         };

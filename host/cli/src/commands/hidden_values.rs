@@ -4,7 +4,7 @@
 //! Any text in `--set` can be a credential, so a value is hidden unless it is known to be harmless.
 
 use mz_sink_config::{RequestQuota, deserialize_size, parse_duration};
-use mz_sink_message::redact::{HIDDEN, without_tokens};
+use mz_sink_message::redact::{HIDDEN, may_have_token};
 use reqwest::Url;
 
 /// The placeholder in the note that explains `--set`.
@@ -85,12 +85,8 @@ fn url_without_secrets(text: String) -> String {
     let Ok(mut url) = Url::parse(&text) else {
         return HIDDEN.into();
     };
-    let is_http = url.scheme().starts_with("http");
-    let has_token = is_http && without_tokens(&text) != text;
-    let has_secret_query = url
-        .query()
-        .is_some_and(|it| is_http || it.contains("password"));
-    if has_token || has_secret_query {
+    let has_password_query = url.query().is_some_and(|query| query.contains("password"));
+    if may_have_token(url.as_str()) || has_password_query {
         return HIDDEN.into();
     }
     if url.password().is_some() && url.set_password(Some(HIDDEN)).is_ok() {

@@ -4,16 +4,18 @@ use std::fs::File;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
+use mz_sink_message::redact::may_have_token;
 use mz_sink_message::shell_word;
 use mz_sink_runtime::check::CheckOptions;
 use mz_sink_runtime::scaffold::{self, Request, SourceObject, split_key};
-use mz_sink_runtime::{Builtin, Deployment, Failure, dead_letters, load, verify};
+use mz_sink_runtime::{Builtin, Deployment, Failure, dead_letters, load, private_file, verify};
 
 use crate::commands::confirm::prompt;
 use crate::commands::overrides::OverrideArguments;
 use crate::commands::runtime::block_on;
 use crate::commands::{check, component};
 use crate::config::ComponentPlace;
+use crate::long_url;
 use crate::output::{self, one_line};
 use crate::telemetry::{self, LogFormat};
 
@@ -77,6 +79,8 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
     };
     let target = to.as_deref().or(builtin.and_then(|it| it.default_target));
     let target = target.ok_or_else(|| missing("--to", example))?;
+    // The prompt's response has not been checked yet.
+    long_url::check_value("to", target)?;
     let request = Request {
         component: &sink,
         objects: &objects,
@@ -99,10 +103,14 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
     }
     let comments = deployment.map_or("", |it| verify::commented_settings(&it));
     let text = scaffold::header(&sink) + &derived.document.text() + comments;
-    let file = if arguments.force {
-        File::create(path)
-    } else {
-        File::create_new(path)
+    // The paths in the URLs of the other built-in sinks are names.
+    let may_be_webhook = builtin.is_none_or(|builtin| builtin.name == "webhook");
+    let is_private = may_be_webhook && has_url_with_token(&derived.document.text());
+    let file = match (is_private, arguments.force) {
+        (true, true) => private_file::create(path),
+        (true, false) => private_file::create_new(path),
+        (false, true) => File::create(path),
+        (false, false) => File::create_new(path),
     };
     file.and_then(|mut file| file.write_all(text.as_bytes()))
         .map_err(|error| {
@@ -117,6 +125,10 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
         Vec::from_iter(derived.summary.iter().map(|it| one_line(it))).join("\n"),
         path.display()
     );
+    if is_private {
+        report += "Only you can read the file (mode 0600), because the path or query of its URL may hold a \
+                   token. If another user runs the sink, make that user its owner.\n";
+    }
     if to.is_none() {
         report += &format!(
             "The target {target} is a default and is not contacted; use --to to set another.\n"
@@ -142,6 +154,14 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
     let variable = preset.credential.as_ref().map(|(variable, _)| *variable);
     output::print(&next_step(checked.is_ok(), variable, path))?;
     checked
+}
+
+/// Whether a string in a TOML document is a URL that may contain a token.
+fn has_url_with_token(document: &str) -> bool {
+    let lines = document.lines().filter(|line| !line.starts_with('#'));
+    lines
+        .flat_map(|line| line.split(['"', '\'']))
+        .any(may_have_token)
 }
 
 /// The last line. `variable` must hold the password that is not in the file.

@@ -159,7 +159,7 @@ fn declarations_grant_nothing_and_are_never_expanded() {
     );
     sink.name = "../\"\n[grants]${PATH}".repeat(100);
     let found = derive(&sink, STORE, "").unwrap();
-    assert_eq!(found.summary, [format!("grant    {STORE}")]);
+    assert_eq!(found.summary, ["grant    http://127.0.0.1:1/HIDDEN"]);
     assert_eq!(found.config.sink, json!({ key: STORE }));
     assert!(found.config.secret_sources.is_empty());
     assert!(found.config.sink_id.starts_with("orders-grantspath"));
@@ -182,11 +182,11 @@ fn typed_urls_are_granted_with_their_private_ranges_and_secrets_go_only_to_the_t
                  --set grants.http[1].methods=['GET'] --set grants.http.3=http://search:1 --set sink.table=a";
     let found = derive(&http(), "http://search:9200/a?b", flags).unwrap();
     let expected = [
-        "grant    http://search:9200/a (private range 172.16.0.0/12)",
+        "grant    http://search:9200/HIDDEN (private range 172.16.0.0/12)",
         "grant    GET http://public",
         "grant    http://absent",
         "grant    http://search:1",
-        "secret   a, sent only to http://search:9200/a",
+        "secret   a, sent only to http://search:9200/HIDDEN",
         "secret   b, sent only to http://public",
         "note     absent does not resolve now, so no private range is granted for it",
     ];

@@ -8,6 +8,7 @@ mod keys;
 mod packages;
 mod status;
 mod typed_values;
+mod urls;
 
 use std::ffi::OsStr;
 use std::fs;

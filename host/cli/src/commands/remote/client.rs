@@ -7,6 +7,7 @@ use mz_sink_admin::Problem;
 use mz_sink_connect::tls::CaFile;
 use mz_sink_message::Message;
 use mz_sink_message::excerpt::causes;
+use mz_sink_message::redact::without_tokens;
 use mz_sink_runtime::Failure;
 use reqwest::{Client, Method, RequestBuilder, Response, StatusCode};
 use serde::Deserialize as _;
@@ -39,7 +40,7 @@ impl Process {
     #[allow(clippy::disallowed_methods, reason = "released `CaFile`")]
     pub fn at(url: &str, token: Option<String>, ca_file: Option<&Path>) -> Result<Self, Failure> {
         if !url.starts_with("http://") && !url.starts_with("https://") {
-            let text = format!("{url} is not a URL");
+            let text = format!("{} is not a URL", without_tokens(url));
             return Err(
                 Failure::usage("arguments", text).advise("use the form http://127.0.0.1:6880")
             );
