@@ -191,6 +191,7 @@ fn restrictions(attribute: &Attribute) -> Vec<&'static str> {
         scalar => scalar,
     };
     let rounding = match attribute.rounding {
+        _ if attribute.exact_name.is_some() => None,
         Some(Rounding::Float16) => Some("values are rounded to 16-bit floats"),
         Some(Rounding::Float32) if *scalar != Type::Float32 => {
             Some("values are rounded to 32-bit floats")

@@ -11,7 +11,7 @@ use crate::schema::{Attribute, EXACT_KEY, Table};
 use crate::transform::{EMPTY_TEXTS, SOURCE_HASH};
 use crate::types::Encoding;
 use crate::vector::{self, ColumnVectors};
-use crate::{array, ids};
+use crate::{array, exact, ids};
 
 /// Values that are the same for all rows of a batch.
 #[derive(Debug, Clone, Copy)]
@@ -178,6 +178,13 @@ fn push_attribute(
 ) -> Result<(), Error> {
     open_column(&attribute.name, out);
     let sound = push_column(attribute, chunk, rows, out);
+    if let Some(name) = &attribute.exact_name {
+        open_column(name, out);
+        let column = &chunk.columns()[attribute.column];
+        separated(rows, out, |row, out| {
+            exact::push(attribute, column, row, out)
+        });
+    }
     sound.then_some(()).ok_or_else(|| mismatch(table))
 }
 

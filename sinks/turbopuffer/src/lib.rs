@@ -31,6 +31,7 @@ mod client;
 mod config;
 mod diagnose;
 mod encode;
+mod exact;
 mod findings;
 mod ids;
 mod incarnation;

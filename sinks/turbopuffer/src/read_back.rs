@@ -1,6 +1,7 @@
 //! Reads the documents of a view back as rows, so that they can be compared with the view.
 //!
-//! With typed values, the host is told how each attribute rounds. Without them, rounded columns and vectors
+//! A `numeric` is read from its [exact value](crate::exact). With typed values, the host is told how each
+//! other attribute rounds. Without them, rounded columns and vectors
 //! are left out. A lossy key column is restored from `mz_key` or the id.
 
 mod documents;
@@ -17,12 +18,13 @@ use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
 use crate::client::{Found, Trouble};
+use crate::exact::rounds_to;
 use crate::ids::IdRule;
 use crate::schema::{Attribute, EXACT_KEY, Table};
 use crate::sink::Turbopuffer;
 use crate::tenants::{self, template};
 use crate::transform::EMPTY_TEXTS;
-use crate::types::{AttributeType, Encoding};
+use crate::types::{AttributeType, Encoding, Rounding};
 use documents::{Document, DocumentTable};
 use foreign::Marker;
 
@@ -54,6 +56,8 @@ struct Positions {
     empty_texts: Option<usize>,
     /// One for each of [`Table::attributes`].
     attributes: Vec<Option<usize>>,
+    /// The exact values, one for each of [`Table::attributes`].
+    exact_values: Vec<Option<usize>>,
 }
 
 impl Positions {
@@ -63,6 +67,10 @@ impl Positions {
             id: found.position("id"),
             exact_key: table.exact_key.as_ref().and(found.position(EXACT_KEY)),
             empty_texts: found.position(EMPTY_TEXTS),
+            exact_values: attributes
+                .clone()
+                .map(|attribute| found.position(attribute.exact_name.as_ref()?))
+                .collect(),
             attributes: attributes
                 .map(|attribute| found.position(&attribute.name))
                 .collect(),
@@ -274,7 +282,8 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
         let next = last.filter(|_| found.documents.len() >= limit).cloned();
         let rows = found.documents.into_iter().map(|document| {
             let id = document.get(positions.id).cloned().unwrap_or_default();
-            let extra = marker.marks(&document);
+            let mut extra = marker.marks(&document);
+            extra.extend(contradicting_exact_values(table, &positions, &document));
             let values = row(table, &positions, document);
             identity::identified(table, &id, PageRow { extra, values }).ok_or_else(|| {
                 let message = format!(
@@ -301,10 +310,39 @@ fn is_misplaced(table: &Table, row: &Row, digest: &str) -> bool {
     }
 }
 
+fn has_exact_numbers(attribute: &Attribute) -> bool {
+    attribute.exact_name.is_some() && attribute.rounding == Some(Rounding::Float64)
+}
+
+/// Names the exact values of a document that do not round to their attributes.
+fn contradicting_exact_values(
+    table: &Table,
+    positions: &Positions,
+    document: &Document,
+) -> Vec<String> {
+    let mut marks = Vec::new();
+    for (index, attribute) in table.attributes.iter().enumerate() {
+        let exact = document
+            .get(positions.exact_values[index])
+            .unwrap_or(&Value::Null);
+        let rounded = document
+            .get(positions.attributes[index])
+            .unwrap_or(&Value::Null);
+        if !exact.is_null() && !rounds_to(exact, rounded) {
+            marks.push(format!(
+                "{} (does not match its exact value)",
+                attribute.name
+            ));
+        }
+    }
+    marks
+}
+
 fn normalizations(table: &Table) -> Value {
     let of_column = |attribute: &Attribute| {
         let normalization = match attribute.value_type {
             Type::Json => json!(["text"]),
+            _ if has_exact_numbers(attribute) => json!(["decimal"]),
             _ => json!([attribute.rounding?]),
         };
         Some((table.columns[attribute.column].as_str(), normalization))
@@ -329,12 +367,15 @@ fn row(table: &Table, positions: &Positions, mut document: Document) -> Row {
         .get(positions.empty_texts)
         .and_then(Value::as_u64)
         .unwrap_or(0);
-    for (attribute, stored_at) in table.attributes.iter().zip(&positions.attributes) {
+    for (index, attribute) in table.attributes.iter().enumerate() {
         let position = |columns: &[usize]| columns.iter().position(|it| *it == attribute.column);
         let is_empty =
             position(&table.embedded_columns).is_some_and(|bit| empty_texts >> bit & 1 == 1);
-        let stored = document
-            .take(*stored_at)
+        let exact_number = document
+            .take(positions.exact_values[index])
+            .filter(|value| has_exact_numbers(attribute) && !value.is_null());
+        let stored = exact_number
+            .or_else(|| document.take(positions.attributes[index]))
             .or(is_empty.then(|| json!("")))
             .unwrap_or_default();
         if let Some(position) = position(&table.key).filter(|_| attribute.is_lossy()) {

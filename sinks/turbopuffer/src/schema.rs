@@ -11,6 +11,7 @@ use mz_sink_guest::{Column, ColumnType, Error, View};
 use serde_json::{Map, Value, json};
 
 use crate::config::{Config, DistanceMetric, Element, FullText, invalid};
+use crate::exact;
 use crate::findings::Findings;
 use crate::ids::{self, IdRule};
 use crate::row_limit::RowLimit;
@@ -52,6 +53,8 @@ pub(crate) struct Attribute {
     /// The column's full type; `Other` without typed values.
     pub(crate) value_type: Type,
     pub(crate) rounding: Option<Rounding>,
+    /// The attribute with the [exact] values, if this one rounds some.
+    pub(crate) exact_name: Option<String>,
     /// Whether `verify` compares it.
     pub(crate) is_verified: bool,
     /// Whether it is a filterable number that is stored, and so compared, as a string.
@@ -245,6 +248,7 @@ fn table(config: &Config, view: &View) -> Result<Table, Findings> {
                     Element::F16 => Rounding::Float16,
                     Element::F32 => Rounding::Float32,
                 }),
+                exact_name: None,
                 is_verified: typed.is_some(),
                 sorts_as_string: false,
                 max_len: MAX_VALUE_LEN,
@@ -298,6 +302,7 @@ fn table(config: &Config, view: &View) -> Result<Table, Findings> {
             encoding,
             value_type,
             rounding,
+            exact_name: None,
             is_verified: rounding.is_none() || typed.is_some() && ty != AttributeType::SparseVector,
             sorts_as_string: filterable && ty == AttributeType::String && is_number(&column.ty),
             max_len: if filterable {
@@ -404,6 +409,18 @@ fn table(config: &Config, view: &View) -> Result<Table, Findings> {
             EXACT_KEY.into(),
             json!({ "type": "string", "filterable": false }),
         );
+    }
+    for attribute in &mut attributes {
+        let name = format!("{}{}", exact::PREFIX, attribute.name);
+        // A deployed view must not be refused for lack of a name or of room. `check` reports its rounding.
+        let fits = name.len() <= MAX_NAME_LEN && schema.len() < MAX_ATTRIBUTES;
+        if let Some(entry) = exact::schema(attribute)
+            && fits
+            && !schema.contains_key(&name)
+        {
+            schema.insert(name.clone(), entry);
+            attribute.exact_name = Some(name);
+        }
     }
     if placeholders.len() > MAX_VECTORS || schema.len() > MAX_ATTRIBUTES {
         return Err(invalid(format!(

@@ -107,8 +107,7 @@ fn only_narrower_types_are_reported() {
     assert_eq!(
         warnings("numeric"),
         [
-            "turbopuffer's type is narrower than `c` of `v`: values are rounded to 64-bit floats; a row with \
-          NaN or an infinity is a dead letter"
+            "turbopuffer's type is narrower than `c` of `v`: a row with NaN or an infinity is a dead letter"
         ]
     );
 }

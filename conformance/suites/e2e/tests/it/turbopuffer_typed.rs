@@ -323,3 +323,72 @@ async fn vectors_keep_the_exact_bits_of_every_number() {
         }
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rounded_value_is_stored_exactly_too_and_a_repair_adds_it_to_older_documents() {
+    let world = World::start().await.unwrap();
+    let columns = [
+        ("k", "int"),
+        ("n", "numeric"),
+        ("ns", "numeric[]"),
+        ("at", "timestamp"),
+    ];
+    let table = world.table(&columns).await.unwrap();
+    let insert = format!(
+        "INSERT INTO {} VALUES (1, '9007199254740993', '{{1,9007199254740993}}', '2026-02-01 00:00:00.000001'), \
+         (2, '9.5', '{{9007199254740992}}', '2026-02-01 00:00:00.25'), (3, NULL, NULL, NULL)",
+        table.name
+    );
+    world.sql(&[&insert]).await.unwrap();
+    let config = world.config(&table).unwrap();
+    let config = edited(&config, "key = [\"k\"]", "key = ['k']\ntyped_values = true");
+    let config = edited(
+        &config,
+        "[component]",
+        "[component]\nfile = 'builtin:turbopuffer'",
+    );
+    run(&world, &config, "run --once").await.assert_clean();
+    run(&world, &config, "verify").await.assert_clean();
+
+    let namespace = world.target.committed().await.unwrap().unwrap().namespace;
+    let post = async |path: &str, body: Value| -> Value {
+        let url = format!(
+            "{}/v2/namespaces/{namespace}{path}",
+            world.turbopuffer.url()
+        );
+        let request = reqwest::Client::new().post(url).bearer_auth(API_KEY);
+        let response = request.json(&body).send().await.unwrap();
+        response.error_for_status().unwrap().json().await.unwrap()
+    };
+    let exact_values = async || {
+        let names = ["mz_exact_n", "mz_exact_ns", "mz_exact_at"];
+        let query = json!({ "rank_by": ["id", "asc"], "limit": 9, "include_attributes": names });
+        post("/query", query).await["rows"].take()
+    };
+    let expected = json!([
+        {
+            "id": "1",
+            "mz_exact_n": "9007199254740993",
+            "mz_exact_ns": ["1", "9007199254740993"],
+            "mz_exact_at": "2026-02-01T00:00:00.000001",
+        },
+        { "id": "2" },
+        { "id": "3" },
+    ]);
+    assert_eq!(exact_values().await, expected);
+    for damage in [
+        json!({ "id": "1", "mz_exact_n": null }),
+        json!({ "id": "1", "mz_exact_n": "9007199254740992" }),
+        json!({ "id": "1", "n": 7 }),
+    ] {
+        post("", json!({ "patch_rows": [damage] })).await;
+        assert_eq!(
+            run(&world, &config, "verify").await.code,
+            Some(1),
+            "{damage}"
+        );
+        run(&world, &config, "verify --repair --yes").await;
+        run(&world, &config, "verify").await.assert_clean();
+        assert_eq!(exact_values().await, expected);
+    }
+}
