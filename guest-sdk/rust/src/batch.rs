@@ -2,6 +2,7 @@
 
 use crate::chunk::Chunk;
 use crate::error::PullError;
+use crate::row_loss::Tally;
 
 /// The size of a batch, and its position in the stream of changes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -58,6 +59,12 @@ pub trait Batch {
     fn is_resync(&self, view: usize) -> bool {
         let _ = view;
         false
+    }
+
+    /// Returns the counts of an adapter that this batch wraps. Internal.
+    #[doc(hidden)]
+    fn tally(&self) -> Option<Tally> {
+        None
     }
 
     /// Reports that the receiver has accepted `rows` rows, starting at position `first_row`. If the

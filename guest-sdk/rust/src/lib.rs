@@ -107,6 +107,8 @@ pub mod queue;
 pub mod redis;
 #[doc(hidden)]
 pub mod requests;
+#[doc(hidden)]
+pub mod row_loss;
 mod sink;
 mod stored_view;
 pub mod testing;

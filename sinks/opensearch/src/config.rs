@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use mz_sink_guest::convergent::Names;
+use mz_sink_guest::row_loss::OnRejectedSnapshot;
 use mz_sink_guest::wording::check_range;
 pub(crate) use mz_sink_guest::wording::invalid;
 use mz_sink_guest::{Error, View};
@@ -61,6 +62,9 @@ pub struct Config {
     /// What happens to a row that the server rejects because of its values.
     #[serde(default)]
     pub refused_rows: RefusedRows,
+    /// What to do with a snapshot whose rejected rows would take over a tenth of a view's documents from readers.
+    #[serde(default)]
+    pub on_rejected_snapshot: OnRejectedSnapshot,
     /// The maximum number of bytes in one request. A row that does not fit into a request is rejected.
     #[serde(default = "default_max_request_bytes")]
     #[schemars(range(min = 65536, max = 104857600))]

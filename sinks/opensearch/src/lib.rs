@@ -38,6 +38,7 @@ mod reconcile;
 mod requests;
 mod restores;
 mod retire;
+mod row_loss;
 mod sending;
 mod settings;
 mod sink;
@@ -46,6 +47,7 @@ mod strays;
 mod templates;
 
 pub use config::{Config, Refresh, RefusedRows};
+pub use mz_sink_guest::row_loss::OnRejectedSnapshot;
 pub use sink::OpenSearch;
 
 mz_sink_guest::export!(

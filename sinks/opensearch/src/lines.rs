@@ -67,6 +67,18 @@ pub(crate) fn body(
     Ok(out)
 }
 
+/// The id of a row's document; `None` if its key has a null.
+pub(crate) fn id(table: &Table, chunk: &Chunk, row: u32) -> Option<String> {
+    let mut out = Vec::new();
+    if !table
+        .id
+        .push(chunk, row as usize, &mut Vec::new(), &mut out)
+    {
+        return None;
+    }
+    serde_json::from_slice(&out).ok()
+}
+
 /// An object with only these fields of a row; `None` if a value does not have its column's type.
 pub(crate) fn fields(fields: &[&Field], chunk: &Chunk, row: usize) -> Option<Vec<u8>> {
     let mut out = vec![b'{'];

@@ -11,9 +11,10 @@ use std::sync::Arc;
 
 use mz_sink_guest::convergent::{Place, RejectedRow, Rejections, Unsent};
 use mz_sink_guest::requests::{InFlight, RequestLoop, Requests, Split};
+use mz_sink_guest::row_loss::Tally;
 use mz_sink_guest::throttle::{Round, Throttle, is_throttling};
 use mz_sink_guest::wording::mismatch;
-use mz_sink_guest::{Batch, Chunk, Clock, Error, Exchange, Failure, Http, Log};
+use mz_sink_guest::{Batch, Chunk, Clock, Error, Exchange, Failure, Http, Log, Op};
 
 use crate::answer::{Outcome, Stop, is_stored, keep_for_failure, outcomes};
 use crate::client::{Client, Quotable, Refusal, Trouble, answered};
@@ -253,7 +254,10 @@ impl<'a, H: Http + Clock + Log> Sending<'a, H> {
             tables,
             places,
             config,
-            rejections: tables.iter().map(|it| Rejections::new(&it.view)).collect(),
+            rejections: tables
+                .iter()
+                .map(|table| Rejections::new(&table.view, config.on_rejected_snapshot))
+                .collect(),
             max_bytes: config.max_request_bytes as usize,
             check,
             requests: Requests::new(client.host(), throttle, usize::MAX),
@@ -307,10 +311,7 @@ impl<'a, H: Http + Clock + Log> Sending<'a, H> {
 
     /// Starts to send all rows of a batch.
     pub(crate) fn push_all<B: Batch>(&mut self, batch: &mut B) -> Result<(), Unsent> {
-        // JSON is at most about twice as large as columns.
-        while let Some(chunk) =
-            batch.next((self.config.max_request_bytes / 2).min(MAX_PULL_BYTES))?
-        {
+        while let Some(chunk) = batch.next(self.pull_bytes())? {
             let rows = (0..chunk.len() as u32).collect();
             self.push(chunk, rows, batch)?;
         }
@@ -324,7 +325,10 @@ impl<'a, H: Http + Clock + Log> Sending<'a, H> {
         rows: Vec<u32>,
         batch: &mut B,
     ) -> Result<(), Unsent> {
-        let rows = self.with_key(&chunk, rows, batch)?;
+        let mut rows = self.with_key(&chunk, rows, batch)?;
+        if self.postpones_tombstones(chunk.view(), batch) {
+            rows.retain(|row| chunk.op(*row as usize) == Op::Put);
+        }
         if let Entry::Vacant(entry) = self.views.entry(chunk.view()) {
             (self.check)(chunk.view())?;
             entry.insert(Written {
@@ -341,16 +345,42 @@ impl<'a, H: Http + Clock + Log> Sending<'a, H> {
         self.submit(Work::new(Rc::new(chunk), rows, Kind::Change, now_ms), batch)
     }
 
-    /// Waits for all items, and returns the views that have rows in the batch.
-    pub(crate) fn finish<B: Batch>(
-        mut self,
-        batch: &mut B,
-    ) -> Result<BTreeMap<usize, Written>, Unsent> {
+    /// Whether a view's tombstones wait for [`Self::finish`]. A resync changes the index that readers
+    /// search, so it must remove nothing before it is known how much of it is rejected.
+    fn postpones_tombstones(&self, view: usize, batch: &impl Batch) -> bool {
+        let place = self.places.get(view).and_then(Option::as_ref);
+        place.is_some_and(|place| !place.is_new) && batch.is_resync(view)
+    }
+
+    /// Waits until each row that was pushed is written or rejected.
+    pub(crate) fn settle<B: Batch>(&mut self, batch: &mut B) -> Result<(), Unsent> {
         self.drain(batch)?;
         for rejections in &mut self.rejections {
             rejections.flush(batch)?;
         }
+        Ok(())
+    }
+
+    /// Writes the postponed tombstones, and returns the views that have rows in the batch. Call
+    /// [`Self::settle`] first.
+    pub(crate) fn finish<B: Batch>(
+        mut self,
+        batch: &mut B,
+        tally: &Tally,
+    ) -> Result<BTreeMap<usize, Written>, Unsent> {
+        tally.for_each_removal(batch, self.pull_bytes(), |chunk, mut rows, batch| {
+            let table = &self.tables[chunk.view()];
+            rows.retain(|row| lines::id(table, &chunk, *row).is_some());
+            let now_ms = self.client.host().now_ms();
+            self.submit(Work::new(Rc::new(chunk), rows, Kind::Hide, now_ms), batch)
+        })?;
+        self.drain(batch)?;
         Ok(self.views)
+    }
+
+    fn pull_bytes(&self) -> u32 {
+        // JSON is at most about twice as large as columns.
+        (self.config.max_request_bytes / 2).min(MAX_PULL_BYTES)
     }
 
     /// Rejects the rows with a null in their key, because they have no id. Returns the others.
@@ -449,7 +479,7 @@ impl<'a, H: Http + Clock + Log> Sending<'a, H> {
             }
             None => batch.reject(position, category, message)?,
         }
-        if place.is_some_and(|place| !place.is_new) {
+        if place.is_some_and(|place| !place.is_new) && !self.postpones_tombstones(view, batch) {
             let now_ms = self.client.host().now_ms();
             let hide = Work::new(work.chunk.clone(), vec![row], Kind::Hide, now_ms);
             self.requests.waiting.push_back(hide);

@@ -4,6 +4,7 @@ use mz_sink_guest::convergent::{
     self, CleanupState, Commit, Control, Names, Place, Stored, Target, Unsent,
 };
 use mz_sink_guest::embeddings::Transform;
+use mz_sink_guest::row_loss::Tallied;
 use mz_sink_guest::{
     Batch, Clock, Context, Description, Error, Guarantee, Http, Info, Level, Log, Sink, StoredView,
 };
@@ -199,6 +200,8 @@ impl<H: Http + Clock + Log> Target for OpenSearch<H> {
     }
 
     fn send<B: Batch>(&mut self, batch: &mut B, places: &[Option<Place>]) -> Result<(), Unsent> {
+        let batch = &mut Tallied::new(batch);
+        let tally = batch.tally.clone();
         let mut identities = vec![None; places.len()];
         let mut check = |view: usize| -> Result<(), Error> {
             if let Some(place) = places[view].as_ref().filter(|place| !place.is_new) {
@@ -213,7 +216,9 @@ impl<H: Http + Clock + Log> Target for OpenSearch<H> {
         } else {
             self.send_embedded(&mut sending, places, batch)?;
         }
-        let views = sending.finish(batch)?;
+        sending.settle(batch)?;
+        self.check_row_loss(batch, &tally)?;
+        let views = sending.finish(batch, &tally)?;
         if self.purpose == Purpose::Repair {
             self.delete_strays(batch, places)?;
         }

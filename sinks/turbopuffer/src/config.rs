@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use mz_sink_guest::embeddings::check_secret_name;
 #[doc(inline)]
 pub use mz_sink_guest::embeddings::{Element, Transform};
+use mz_sink_guest::row_loss::OnRejectedSnapshot;
 use mz_sink_guest::wording::check_range;
 pub(crate) use mz_sink_guest::wording::invalid;
 use mz_sink_guest::{Error, Level, Log};
@@ -84,6 +85,9 @@ pub struct Config {
     /// must be longer than the longest pause of a worker: an older write could bring a deleted row
     /// back.
     pub tombstone_grace: Option<String>,
+    /// What to do with a snapshot whose rejected rows would take over a tenth of a view's documents from readers.
+    #[serde(default)]
+    pub on_rejected_snapshot: OnRejectedSnapshot,
     /// The type of document id for a signed integer key.
     #[serde(default)]
     pub id_type: IdType,

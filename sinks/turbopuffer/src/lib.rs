@@ -43,6 +43,7 @@ mod read_back;
 mod requests;
 mod retire;
 mod row_limit;
+mod row_loss;
 mod scalar;
 mod schema;
 mod schema_updates;
@@ -59,6 +60,7 @@ mod vector;
 pub use config::{
     Config, DistanceMetric, Element, FullText, FullTextOptions, IdType, Transform, Vector,
 };
+pub use mz_sink_guest::row_loss::OnRejectedSnapshot;
 pub use namespace_settings::{Encryption, Pinning, Sharding};
 pub use sink::Turbopuffer;
 pub use types::AttributeType;

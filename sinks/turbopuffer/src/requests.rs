@@ -18,15 +18,18 @@ mod writes;
 use std::rc::Rc;
 
 use mz_sink_guest::convergent::{Place, Unsent};
-use mz_sink_guest::{Batch, Chunk, Clock, Error, Http, Log};
+use mz_sink_guest::row_loss::Tallied;
+use mz_sink_guest::{Batch, Chunk, Clock, Error, Http, Log, Op};
 
-use crate::encode::mismatch;
+use crate::encode::{self, mismatch};
 use crate::schema::Table;
 use crate::screen::{self, Selection};
 use crate::sink::Turbopuffer;
 use crate::tenants::registry::PAGE;
 use crate::tenants::template;
+use crate::vector::ColumnVectors;
 
+pub(crate) use routing::by_tenant;
 pub(crate) use writes::Loads;
 use writes::{Content, Input, Writes};
 
@@ -35,6 +38,9 @@ const JOINED_CHUNKS: usize = 10;
 
 /// The maximum number of rows with transforms in one write, whose vectors are in memory together.
 const MAX_TRANSFORMED_ROWS: usize = 1024;
+
+/// The size of the chunks in which a resync is read again for its tombstones.
+const REMOVAL_PULL_BYTES: u32 = 4 << 20;
 
 /// What a batch has written.
 pub(crate) struct Sent {
@@ -50,6 +56,8 @@ pub(crate) fn send_all<H: Http + Clock + Log, B: Batch>(
     batch: &mut B,
     places: &[Option<Place>],
 ) -> Result<Sent, Unsent> {
+    let batch = &mut Tallied::new(batch);
+    let tally = batch.tally.clone();
     let mut writes = Writes::new(sink, places, &batch.info());
     let mut chunks = Vec::new();
     while let Some(chunk) = writes.pull(batch)? {
@@ -70,6 +78,18 @@ pub(crate) fn send_all<H: Http + Clock + Log, B: Batch>(
     send_chunks(&mut writes, chunks, batch)?;
     writes.finish(batch)?;
     writes.blame_remaining(batch)?;
+    sink.check_row_loss(batch, &tally)?;
+    tally.for_each_removal(batch, REMOVAL_PULL_BYTES, |chunk, mut keyed, batch| {
+        let table = &sink.tables[chunk.view()];
+        keyed.retain(|row| encode::id(table, &chunk, *row as usize).is_ok());
+        let rows = Selection {
+            keyed,
+            ..Selection::default()
+        };
+        route(&mut writes, chunk, rows, ColumnVectors::new(), true, batch)
+    })?;
+    writes.finish(batch)?;
+    writes.blame_remaining(batch)?;
     writes.takeover.end();
     Ok(Sent {
         is_long_snapshot: writes.is_long_snapshot(),
@@ -87,12 +107,43 @@ fn send_chunks<H: Http + Clock + Log, B: Batch>(
         return Ok(());
     };
     let sink = writes.sink;
-    let (table, sources) = (&sink.tables[view], &sink.vector_sources[view]);
-    let chunk = Rc::new(routing::join(chunks).ok_or_else(|| mismatch(table))?);
+    let table = &sink.tables[view];
+    let chunk = routing::join(chunks).ok_or_else(|| mismatch(table))?;
     if table.tenant_column.is_some() || !table.transforms.is_empty() {
         sink.client.waits_for_quota.set(true);
     }
     let (mut rows, vectors) = screen::screened(table, &chunk, batch)?;
+    let is_new = writes.places[view]
+        .as_ref()
+        .is_some_and(|place| place.is_new);
+    // A resync changes the namespaces that readers search, so it must remove nothing before it is known
+    // how much of it is rejected.
+    let postpones_tombstones = !is_new && batch.is_resync(view);
+    if postpones_tombstones {
+        rows.accepted
+            .retain(|row| chunk.op(*row as usize) == Op::Put);
+    }
+    // A new incarnation has no older documents to hide.
+    let hides_rejected = !is_new && !postpones_tombstones;
+    if !hides_rejected {
+        rows.keyed.clear();
+    }
+    route(writes, chunk, rows, vectors, hides_rejected, batch)
+}
+
+/// Sends some rows of a chunk to their namespaces.
+fn route<H: Http + Clock + Log, B: Batch>(
+    writes: &mut Writes<'_, H>,
+    chunk: Chunk,
+    rows: Selection,
+    vectors: ColumnVectors,
+    hides_rejected: bool,
+    batch: &mut B,
+) -> Result<(), Unsent> {
+    let sink = writes.sink;
+    let view = chunk.view();
+    let (table, sources) = (&sink.tables[view], &sink.vector_sources[view]);
+    let chunk = Rc::new(chunk);
     let incarnation = writes.places[view].as_ref().ok_or(Unsent::Missing(view))?;
     let (vectors, is_new) = (Rc::new(vectors), incarnation.is_new);
     let input = |name| {
@@ -100,16 +151,13 @@ fn send_chunks<H: Http + Clock + Log, B: Batch>(
             chunk: chunk.clone(),
             vectors: vectors.clone(),
             place: Place { name, is_new },
+            hides_rejected,
         })
     };
     let Some(column) = table.tenant_column else {
         let input = input(incarnation.name.clone());
         return send_rows(writes, table, &input, &rows, sources, batch);
     };
-    if is_new {
-        // A new incarnation has no older documents to hide, so rejected rows need no namespace.
-        rows.keyed.clear();
-    }
     let groups = routing::by_tenant(table, &chunk.columns()[column], &rows)?;
     writes.has_several_tenants |= groups.len() > 1;
     let tenants = groups.iter().map(|(tenant, _)| tenant.as_str());

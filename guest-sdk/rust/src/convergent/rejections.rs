@@ -3,6 +3,7 @@
 use super::target::Place;
 use crate::batch::Batch;
 use crate::error::Error;
+use crate::row_loss::{ACCEPT_ADVICE, OnRejectedSnapshot};
 
 /// The maximum number of rejected snapshot rows to hold back. The snapshot fails once the server
 /// has rejected this many rows without accepting any.
@@ -36,27 +37,28 @@ impl RejectedRow {
 ///
 /// The rejections of a snapshot are held back until the server accepts a row. If the server accepts
 /// no row, the rows are unlikely to be the cause, and readers must not be switched to an empty
-/// incarnation.
+/// incarnation. Unlike [`row_loss`](crate::row_loss), this also stops a first snapshot, and stops it early.
 pub struct Rejections {
     view: String,
-    has_accepted: bool,
+    /// Whether a snapshot's rejections need an accepted row as evidence that the rows are at fault.
+    needs_evidence: bool,
     held: Vec<RejectedRow>,
 }
 
 impl Rejections {
     /// Creates an empty list of rejections for the view named `view`.
     #[must_use]
-    pub fn new(view: &str) -> Self {
+    pub fn new(view: &str, policy: OnRejectedSnapshot) -> Self {
         Self {
             view: view.into(),
-            has_accepted: false,
+            needs_evidence: policy == OnRejectedSnapshot::Stop,
             held: Vec::new(),
         }
     }
 
     /// Records that the server accepted a row.
     pub fn accepted(&mut self) {
-        self.has_accepted = true;
+        self.needs_evidence = false;
     }
 
     /// Makes `row` a dead letter. `place` is the incarnation that the row was sent to. If that
@@ -71,7 +73,7 @@ impl Rejections {
             return row.reject(batch);
         }
         self.held.push(row);
-        if self.has_accepted || self.held.len() >= MAX_HELD {
+        if !self.needs_evidence || self.held.len() >= MAX_HELD {
             self.flush(batch)?;
         }
         Ok(())
@@ -80,7 +82,7 @@ impl Rejections {
     /// Makes dead letters of the rejected rows that [`Self::add`] has held back. Fails if several
     /// rows are held and the server has accepted none. Call this at the end of the batch.
     pub fn flush(&mut self, batch: &mut impl Batch) -> Result<(), Error> {
-        if self.has_accepted || self.held.len() <= 1 {
+        if !self.needs_evidence || self.held.len() <= 1 {
             return self.held.drain(..).try_for_each(|row| row.reject(batch));
         }
         // The snapshot fails, but its first rejected row still becomes a dead letter, so that the
@@ -90,7 +92,7 @@ impl Rejections {
             "all-rows-rejected",
             format!(
                 "the server rejected {} rows of the snapshot of view `{}` and accepted none. The first \
-                 is a dead letter: {}. Fix the cause or the rows, and restart the sink",
+                 is a dead letter: {}. Fix the cause or the rows, and restart the sink. {ACCEPT_ADVICE}",
                 self.held.len(),
                 self.view,
                 self.held[0].message.trim_end_matches('.')

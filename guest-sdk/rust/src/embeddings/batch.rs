@@ -1,6 +1,7 @@
 //! A batch adapter that adds columns to each chunk as it is pulled.
 
 use super::Embedder;
+use crate::row_loss::Tally;
 use crate::{Batch, Chunk, Error, Info, PullError};
 
 /// The maximum total number of vector elements in one chunk, which bounds its size in memory.
@@ -71,6 +72,10 @@ impl<B: Batch, F: FnMut(Chunk) -> Result<Chunk, Error>> Batch for Extended<'_, B
 
     fn is_resync(&self, view: usize) -> bool {
         self.batch.is_resync(view)
+    }
+
+    fn tally(&self) -> Option<Tally> {
+        self.batch.tally()
     }
 
     fn next(&mut self, max_bytes: u32) -> Result<Option<Chunk>, PullError> {

@@ -10,4 +10,5 @@ mod http;
 mod json_rows;
 mod mistyped;
 mod quotas;
+mod row_loss;
 mod versioned;

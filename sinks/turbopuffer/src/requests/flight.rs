@@ -87,7 +87,7 @@ impl<'a, H: Http + Clock + Log, B: Batch> RequestLoop<'a, H, B> for Writes<'a, H
                 let position = job.write.input.chunk.position(job.rows[0] as usize);
                 batch.reject(position, "row-too-large", &message)?;
                 // Hide the older document of the key.
-                if !job.write.input.place.is_new {
+                if job.write.input.hides_rejected {
                     job.write.content = Content::Tombstones;
                     self.requests.waiting.push_front(job);
                 }

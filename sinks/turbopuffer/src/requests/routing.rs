@@ -12,7 +12,7 @@ use crate::screen::Selection;
 use crate::tenants::template::{self, TenantType};
 
 /// The rows of each tenant, in the order of their first rows.
-pub(super) fn by_tenant(
+pub(crate) fn by_tenant(
     table: &Table,
     column: &ColumnData,
     rows: &Selection,

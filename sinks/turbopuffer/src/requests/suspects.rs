@@ -11,8 +11,10 @@
 //! | the batch ends after a longer run, or the run exceeds [`MAX_RUN`] | the sink stops and hides nothing |
 //!
 //! A rejected row that exceeds a documented limit is no part of a run, because that limit is evidence.
+//! Nor is a row of a snapshot or resync with `on_rejected_snapshot = "accept"`.
 
 use mz_sink_guest::convergent::{Place, RejectedRow, Unsent};
+use mz_sink_guest::row_loss::{ACCEPT_ADVICE, OnRejectedSnapshot};
 use mz_sink_guest::{Batch, Chunk, Clock, Error, Http, Level, Log, Op, Values};
 use serde::de::IgnoredAny;
 use serde_json::{Value, json};
@@ -70,7 +72,8 @@ fn oversized_vector(table: &Table, chunk: &Chunk, row: usize) -> Option<String> 
 
 /// What the server rejected.
 enum Sent {
-    /// A row, with the body of the write that hides its older document. A new namespace has none.
+    /// A row, with the body of the write that hides its older document, unless a snapshot or resync
+    /// has the row.
     Row { tombstone: Option<Vec<u8>> },
     /// The tombstone of a row that is a dead letter already.
     Tombstone,
@@ -124,7 +127,9 @@ impl<H: Http + Clock + Log> Writes<'_, H> {
         let (table, chunk, index) = (write.table, &write.input.chunk, row as usize);
         let sent = match write.content {
             Content::Rows(_) | Content::Patch { .. } => Sent::Row {
-                tombstone: (!write.input.place.is_new)
+                tombstone: write
+                    .input
+                    .hides_rejected
                     .then(|| encode::tombstones(table, chunk, &[row], self.stamp))
                     .transpose()?,
             },
@@ -141,7 +146,9 @@ impl<H: Http + Clock + Log> Writes<'_, H> {
             oversized: oversized_vector(table, chunk, index).filter(|_| is_live),
         };
         let suspects = &mut self.suspects[chunk.view()];
-        if is_live && suspect.oversized.is_none() {
+        let is_accepted_loss = !write.input.hides_rejected
+            && self.config.on_rejected_snapshot == OnRejectedSnapshot::Accept;
+        if is_live && suspect.oversized.is_none() && !is_accepted_loss {
             suspects.run.push(suspect);
         } else {
             // A delete or tombstone needs no more evidence: its document must disappear in any
@@ -181,7 +188,7 @@ impl<H: Http + Clock + Log> Writes<'_, H> {
         }
         // One dead letter lets the operator see the server's message.
         run[0].dead_letter().reject(batch)?;
-        let message = format!(
+        let mut message = format!(
             "turbopuffer rejected {} consecutive rows of view `{}`, so the cause may not be in the rows. \
              Their stored documents are unchanged, and the first row is a dead letter. Run \
              `mz-wasm-sink dlq show` for the server's message, fix the cause and restart the sink. If the \
@@ -190,6 +197,9 @@ impl<H: Http + Clock + Log> Writes<'_, H> {
             run.len(),
             self.tables[view].view
         );
+        if matches!(run[0].sent, Sent::Row { tombstone: None }) {
+            message += &format!(". {ACCEPT_ADVICE}");
+        }
         Err(Error::permanent("all-rows-rejected", message))
     }
 

@@ -72,6 +72,9 @@ pub(super) struct Input {
     pub(super) chunk: Rc<Chunk>,
     pub(super) vectors: Rc<ColumnVectors>,
     pub(super) place: Place,
+    /// Whether the key of a rejected row gets its tombstone at once. Otherwise the rows belong to a
+    /// snapshot or resync.
+    pub(super) hides_rejected: bool,
 }
 
 /// Everything that is needed to encode a request for any of a chunk's rows.
@@ -143,13 +146,13 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
             suspects: tables.iter().map(|_| Suspects::default()).collect(),
             rejections: tables
                 .iter()
-                .map(|table| Rejections::new(&table.view))
+                .map(|table| Rejections::new(&table.view, config.on_rejected_snapshot))
                 .collect(),
         }
     }
 
     /// Starts to write rows of a chunk. Rejects a row that is too large for a request. Skips tombstones
-    /// for a namespace that is being loaded, because it has no older documents to hide.
+    /// unless the input [hides rejected rows](Input::hides_rejected).
     pub(super) fn send<B: Batch>(
         &mut self,
         table: &'a Table,
@@ -158,7 +161,7 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
         content: Content,
         batch: &mut B,
     ) -> Result<(), Unsent> {
-        if rows.is_empty() || (input.place.is_new && matches!(content, Content::Tombstones)) {
+        if rows.is_empty() || (!input.hides_rejected && matches!(content, Content::Tombstones)) {
             return Ok(());
         }
         let write = Write {
