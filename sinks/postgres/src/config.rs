@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use mz_sink_guest::embeddings::Transform;
+use mz_sink_guest::row_loss::OnRejectedSnapshot;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -47,6 +48,9 @@ pub struct Settings {
     /// What to do with a column that was removed from its view.
     #[serde(default)]
     pub on_removed_column: OnRemovedColumn,
+    /// What to do with a snapshot whose rejected rows would take over a tenth of a table's rows from readers.
+    #[serde(default)]
+    pub on_rejected_snapshot: OnRejectedSnapshot,
     /// A timestamp column, such as `deleted_at`. A row that leaves its view is then not deleted, and gets
     /// the time in this column. The sink adds the column to its tables.
     #[serde(default)]
@@ -127,8 +131,10 @@ pub enum OnNul {
 #[serde(rename_all = "lowercase")]
 #[non_exhaustive]
 pub enum OnRemovedColumn {
-    /// Keep it with its last values, and make it nullable.
+    /// Make it nullable, and set it to NULL in the sink's rows that are not marked as deleted.
     #[default]
+    Clear,
+    /// Keep it with its last values, and make it nullable.
     Keep,
     /// Drop it.
     Drop,

@@ -4,6 +4,8 @@
 
 mod key;
 
+use std::collections::BTreeMap;
+
 use mz_sink_guest::{ColumnType, Error, Result, StoredView, View};
 
 use crate::catalog::{Column, Index, Relation, Type};
@@ -12,6 +14,7 @@ use crate::form::{Form, is_record};
 use crate::mark;
 use crate::names::quoted;
 use crate::null_key::{NullKey, drop_not_null};
+use crate::removed_columns::KEEP_ADVICE;
 use crate::schema_change::Ddl;
 use crate::table::{COUNT, ROW_ID, Table};
 
@@ -35,9 +38,10 @@ pub(crate) struct Planner<'a> {
 }
 
 impl Planner<'_> {
-    /// Returns `None` if the table fits.
-    pub fn plan(mut self) -> Result<Option<Ddl>> {
+    /// Returns the DDL, which is `None` if the table fits, and the [removed columns](Table::removed_columns).
+    pub fn plan(mut self) -> Result<(Option<Ddl>, Vec<String>)> {
         let lock = self.relation.exists().then(|| self.table.sql.clone());
+        let mut removed_columns = Vec::new();
         if self.relation.exists() {
             self.rename_columns();
             self.rename_key();
@@ -55,6 +59,7 @@ impl Planner<'_> {
             if (changes_key || admits_null) && !self.has_key() {
                 self.add_key();
             }
+            removed_columns = self.columns_to_clear()?;
             // Marks alone must not stop a role that does not own the table.
             if self.relation.is_owned || !self.statements.is_empty() {
                 self.mark_kept_columns();
@@ -65,7 +70,8 @@ impl Planner<'_> {
             self.relation.indexes = self.model.indexes;
         }
         let ddl = Ddl::new(self.config, &self.table.sql, self.statements);
-        Ok((!ddl.statements.is_empty()).then_some(Ddl { lock, ..ddl }))
+        let ddl = (!ddl.statements.is_empty()).then_some(Ddl { lock, ..ddl });
+        Ok((ddl, removed_columns))
     }
 
     fn alter(&mut self, action: &str) {
@@ -107,8 +113,8 @@ impl Planner<'_> {
         self.relation.indexes.retain(|index| !is_gone(index));
     }
 
-    /// The columns that the sink wrote and no longer writes, with the types of their values.
-    fn removed(&self) -> Vec<(String, ColumnType)> {
+    /// The columns that the sink wrote and no longer writes, with the SQL types of their values.
+    fn removed(&self) -> Vec<(String, String)> {
         let Some(former) = self.former else {
             return Vec::new();
         };
@@ -119,22 +125,62 @@ impl Planner<'_> {
         let counters = [(ROW_ID, ColumnType::Uuid), (COUNT, ColumnType::Int64)]
             .into_iter()
             .filter(|_| former.key.is_empty());
-        renamed
-            .chain(counters)
-            .filter(|(name, _)| !self.table.writes(name) && self.relation.column(name).is_some())
-            .map(|(name, ty)| (name.to_owned(), ty))
-            .collect()
+        let mut removed = BTreeMap::new();
+        for column in &self.relation.columns {
+            if mark::is_abandoned(column) {
+                removed.insert(column.name.clone(), column.ty.sql());
+            }
+        }
+        for (name, ty) in renamed.chain(counters) {
+            removed.insert(name.to_owned(), Form::from(&ty).sql_type().into_owned());
+        }
+        removed.retain(|name, _| !self.table.writes(name) && self.relation.column(name).is_some());
+        removed.into_iter().collect()
+    }
+
+    /// The removed columns that stay and can be assigned. Fails if clearing one would reach into
+    /// another table.
+    fn columns_to_clear(&self) -> Result<Vec<String>> {
+        let mut names = Vec::from_iter(self.removed().into_iter().map(|(name, _)| name));
+        names.retain(|name| {
+            let column = self.relation.column(name);
+            column.is_some_and(|column| !column.is_generated) && !self.table.marks_deletes_in(name)
+        });
+        if self.config.on_removed_column != OnRemovedColumn::Clear {
+            return Ok(names);
+        }
+        for key in &self.relation.references {
+            if let Some(name) = names.iter().find(|name| key.columns.contains(name)) {
+                let message = format!(
+                    "the column {name:?} of the table {} left the view, but the sink cannot set it to \
+                     NULL, because the foreign key {:?} of the table {:?} refers to it. Drop that \
+                     foreign key, or to keep the last values, {KEEP_ADVICE}",
+                    self.table.sql, key.name, key.table
+                );
+                return Err(Error::permanent("ddl-refused", message));
+            }
+        }
+        Ok(names)
     }
 
     fn mark_kept_columns(&mut self) {
-        for (name, ty) in self.removed() {
-            let ty = Form::from(&ty).sql_type();
-            if let Some(column) = self.relation.column_mut(&name)
-                && mark::written_type(column) != Some(&ty)
-            {
-                self.statements
-                    .push(mark::statement(&self.table.sql, column, &ty));
-                column.comment = Some(mark::as_written(column, &ty));
+        let removed = BTreeMap::from_iter(self.removed());
+        // Only a marked row can bring an old value back.
+        let is_cleared = self.config.on_removed_column == OnRemovedColumn::Clear
+            && self.table.soft_delete.is_some();
+        for column in &mut self.relation.columns {
+            let comment = match removed.get(&column.name) {
+                Some(ty) => mark::as_removed(column, ty, is_cleared),
+                // The old setting has returned.
+                None if mark::is_abandoned(column) => {
+                    mark::as_removed(column, &column.ty.sql(), false)
+                }
+                None => continue,
+            };
+            if column.comment.as_ref() != Some(&comment) {
+                let statement = mark::comment_on_column(&self.table.sql, &column.name, &comment);
+                self.statements.push(statement);
+                column.comment = Some(comment);
             }
         }
     }

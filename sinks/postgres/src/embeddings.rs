@@ -10,6 +10,7 @@ use mz_sink_guest::embeddings::{
     Embedder, Extended, StoresEmbeddings, Transform, VectorStore, Vectors, embed_batch,
 };
 use mz_sink_guest::postgres::{Postgres, PostgresError, Statement, Transaction, Value};
+use mz_sink_guest::row_loss::Tallied;
 use mz_sink_guest::{Batch, Chunk, Clock, Context, Error, Http, Log, Result, Sink};
 
 use crate::changes::Changes;
@@ -65,6 +66,8 @@ impl<H: Postgres + Log + Http + Clock + Clone> StoresEmbeddings for TableSink<H>
             return self.write(batch, expected, next);
         };
         self.check_vector_columns()?;
+        // The service's rejections count too.
+        let batch = &mut Tallied::new(batch);
         let is_repair = batch.info().is_repair();
         let is_preparation = is_repair && expected == Some(next);
         let staging = EmbeddingStage {

@@ -54,6 +54,12 @@ pub(crate) fn check(table: &mut Table, view: &View, found: &Relation) -> Vec<Fin
     table.insert_triggers = Vec::from_iter(triggers.map(|trigger| trigger.name.clone()));
     table.moves_rows = found.triggers.iter().any(|trigger| trigger.moves_rows);
     let extras = extras(table, found);
+    if let Some(marks) = &mut table.soft_delete {
+        let cleared = extras
+            .iter()
+            .filter(|extra| mark::is_cleared(extra) && !extra.is_generated);
+        marks.cleared = cleared.map(|extra| quoted(&extra.name)).collect();
+    }
     for extra in &extras {
         findings.extend(check_extra(table, found, extra, has_all_columns));
     }

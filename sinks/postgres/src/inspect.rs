@@ -12,7 +12,7 @@ use crate::config::OnExisting;
 use crate::finding::{self, Finding, Severity};
 use crate::sink::{TableSink, new_tables};
 use crate::table::Table;
-use crate::{fit, foreign_keys, former, mark, prepare, staging};
+use crate::{fit, foreign_keys, former, mark, prepare, removed_columns, staging};
 
 /// The relation between a table and the stored checkpoint.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -143,6 +143,7 @@ impl<H: Postgres + Log> TableSink<H> {
                 });
                 findings
                     .extend(ddl.and_then(|ddl| planned(table, &found, &ddl.statements, is_due)));
+                findings.extend(removed_columns::finding(&self.config, table));
                 if *coverage == Coverage::Changing {
                     *coverage = Coverage::Current;
                 }

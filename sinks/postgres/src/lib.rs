@@ -56,8 +56,10 @@ mod refusal;
 mod rejected;
 mod relation;
 mod removal;
+mod removed_columns;
 mod retire;
 mod room;
+mod row_loss;
 mod schema_change;
 mod sink;
 mod soft_delete;
@@ -70,6 +72,7 @@ mod work;
 
 pub use compat::{Config, PostgresSink, TableConfig};
 pub use config::{OnExisting, OnNul, OnRemovedColumn, OnViolation, Settings, TableSettings};
+pub use mz_sink_guest::row_loss::OnRejectedSnapshot;
 pub use sink::TableSink;
 
 mz_sink_guest::export!(

@@ -10,6 +10,8 @@ use crate::catalog::{Column, Relation};
 use crate::names::{literal, quoted};
 
 const WRITTEN: &str = "(written by mz-wasm-sink as ";
+const ABANDONED: &str = "(to be cleared by mz-wasm-sink";
+const CLEARED: &str = "(cleared by mz-wasm-sink";
 const SOFT_DELETE: &str = "(soft deletes of mz-wasm-sink";
 const CREATED: &str = "(created by mz-wasm-sink ";
 const OWNED: &str = "(owned by mz-wasm-sink ";
@@ -45,8 +47,37 @@ pub(crate) fn written_type(column: &Column) -> Option<&str> {
 }
 
 /// The comment of a column once it is marked.
-pub(crate) fn as_written(column: &Column, ty: &str) -> String {
+fn as_written(column: &Column, ty: &str) -> String {
     with(column.comment.as_deref(), WRITTEN, ty)
+}
+
+/// The comment of a column once a snapshot has stopped writing it. With `is_cleared`, a row that returns
+/// from a soft delete loses its value there.
+pub(crate) fn as_removed(column: &Column, ty: &str, is_cleared: bool) -> String {
+    let rest = without(column.comment.as_deref(), ABANDONED);
+    let rest = without(rest.as_deref(), CLEARED);
+    let comment = with(rest.as_deref(), WRITTEN, ty);
+    if is_cleared {
+        with(Some(&comment), CLEARED, "")
+    } else {
+        comment
+    }
+}
+
+/// Whether only rows that are marked as deleted may still have the sink's values in a column.
+pub(crate) fn is_cleared(column: &Column) -> bool {
+    written_type(column).is_some() && split(column.comment.as_deref(), CLEARED).is_some()
+}
+
+/// Whether a change of settings has left a column behind, which the next snapshot clears.
+pub(crate) fn is_abandoned(column: &Column) -> bool {
+    split(column.comment.as_deref(), ABANDONED).is_some()
+}
+
+/// The statement after which a column [is abandoned](is_abandoned).
+pub(crate) fn set_abandoned(table: &str, column: &Column) -> String {
+    let comment = with(column.comment.as_deref(), ABANDONED, "");
+    comment_on_column(table, &column.name, &comment)
 }
 
 /// The statement that marks a column.
@@ -72,7 +103,7 @@ pub(crate) fn end_soft_delete(table: &str, column: &Column) -> String {
     comment_on_column(table, &column.name, &comment)
 }
 
-fn comment_on_column(table: &str, name: &str, comment: &str) -> String {
+pub(crate) fn comment_on_column(table: &str, name: &str, comment: &str) -> String {
     let (name, comment) = (quoted(name), literal(comment));
     format!("COMMENT ON COLUMN {table}.{name} IS {comment}")
 }

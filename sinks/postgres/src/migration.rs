@@ -18,6 +18,13 @@ use crate::{json, mark, refusal};
 
 const MODEL: &str = "mz_wasm_sink_model";
 
+impl Table {
+    /// Whether it is planned for one snapshot, and must not serve later batches.
+    fn is_migrating(&self) -> bool {
+        self.ddl.is_some() || !self.removed_columns.is_empty()
+    }
+}
+
 impl<H: Postgres + Log> TableSink<H> {
     /// Plans the DDL for the snapshots of a batch.
     pub(crate) fn plan_migration(&mut self, info: &Info, expected: Option<&str>) -> Result {
@@ -49,7 +56,7 @@ impl<H: Postgres + Log> TableSink<H> {
                     .log(Level::Info, message, &[("ddl", &ddl.statements.join("; "))]);
             }
         }
-        if tables.iter().any(|table| table.ddl.is_some()) {
+        if tables.iter().any(Table::is_migrating) {
             self.adopt(tables, relations, &[])?;
         }
         Ok(())
@@ -81,7 +88,8 @@ impl<H: Postgres + Log> TableSink<H> {
             || switches_records;
         let mut written = found.columns.iter().filter(|old| table.writes(&old.name));
         let reuses_kept = written.any(|column| mark::written_type(column).is_some());
-        has_changed || has_types && has_commits || reuses_kept
+        let has_abandoned = found.columns.iter().any(mark::is_abandoned);
+        has_changed || has_types && has_commits || reuses_kept || has_abandoned
     }
 
     /// Plans the DDL for the view `at`, and applies it to `relation`, which is a copy of the catalog entry
@@ -115,7 +123,9 @@ impl<H: Postgres + Log> TableSink<H> {
             holds: &|query| self.holds(Statement::new(query)),
             statements: Vec::new(),
         };
-        planner.plan()
+        let (ddl, removed_columns) = planner.plan()?;
+        table.removed_columns = removed_columns;
+        Ok(ddl)
     }
 
     /// Alters the table of a view in a transaction of its own, so that its readers do not wait for a
@@ -138,14 +148,14 @@ impl<H: Postgres + Log> TableSink<H> {
             Err(Stop::Drifted) if !self.is_migrating() && self.missing.is_none() => {
                 self.reload(expected)
             }
-            Ok(()) | Err(Stop::Drifted | Stop::NullKey(_)) => Ok(()),
+            Ok(()) | Err(Stop::Drifted | Stop::NullKey(_) | Stop::Withheld) => Ok(()),
         }
     }
 
     /// Whether the tables may differ from the catalog, because they have DDL that may or may not
     /// have run.
     pub(crate) fn is_migrating(&self) -> bool {
-        self.tables.iter().any(|table| table.ddl.is_some())
+        self.tables.iter().any(Table::is_migrating)
     }
 
     /// How the catalog would describe a new table. Only the server can resolve configured types.

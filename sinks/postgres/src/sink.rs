@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use mz_sink_guest::postgres::{Outcome, Postgres, PostgresError, Refusal, Statement, Value};
+use mz_sink_guest::row_loss::Tallied;
 use mz_sink_guest::{
     Batch, Context, Description, Error, Guarantee, Info, Level, Log, Result, Sink, StoredView, View,
 };
@@ -141,6 +142,7 @@ impl<H: Postgres + Log> Sink for TableSink<H> {
     }
 
     fn write<B: Batch>(&mut self, batch: &mut B, expected: Option<&str>, next: &str) -> Result {
+        let batch = &mut Tallied::new(batch);
         self.try_write(batch, expected, next).inspect_err(|error| {
             // Other tables are likely to need their owner too.
             if matches!(error, Error::Permanent(failure) if failure.code == "ddl-refused") {
@@ -198,6 +200,11 @@ impl<H: Postgres + Log> TableSink<H> {
                 own_changes += 1;
                 continue;
             }
+            if let Some((view, marks)) = self.next_abandoned_columns(&info, expected, next) {
+                self.alter_before_write(view, marks, expected)?;
+                own_changes += 1;
+                continue;
+            }
             if has_data && let Some((view, statements)) = self.next_soft_delete_change()? {
                 // The change hides that a column was dropped, so the marker must be stored first.
                 self.require_snapshots(&info, expected)?;
@@ -237,6 +244,12 @@ impl<H: Postgres + Log> TableSink<H> {
                 }
                 Err(Stop::NullKey(view)) => {
                     self.admit_null_key(view, expected, next)?;
+                    own_changes += 1;
+                    batch.rewind();
+                    continue;
+                }
+                Err(Stop::Withheld) => {
+                    self.check_row_loss(batch)?;
                     own_changes += 1;
                     batch.rewind();
                     continue;
@@ -283,7 +296,7 @@ impl<H: Postgres + Log> TableSink<H> {
             !self.avoids_bulk && info.snapshot_of.is_empty() && info.rows >= bulk::MIN_BATCH_ROWS;
         let mut work = self.begin(&info, expected, next, claims, removals)?;
         let committed = fast::write(&mut work, &self.tables, batch, is_bulk)
-            .and_then(|blocked| self.commit(work, &blocked, &info, next));
+            .and_then(|blocked| self.commit(work, batch, &blocked, &info, next));
         match committed {
             Err(Stop::Refused(refusal)) if is_bulk && bulk::may_have_caused(&refusal) => {
                 let text =
@@ -300,7 +313,7 @@ impl<H: Postgres + Log> TableSink<H> {
                 self.warn(text, &[("by", &reason)]);
                 let begin = || self.begin(&info, expected, next, claims, removals);
                 let (work, blocked) = careful::write(begin, &self.tables, batch, &self.config)?;
-                self.commit(work, &blocked, &info, next)
+                self.commit(work, batch, &blocked, &info, next)
             }
             outcome => outcome,
         }
@@ -310,10 +323,13 @@ impl<H: Postgres + Log> TableSink<H> {
     fn commit(
         &mut self,
         mut work: Work<H::Transaction>,
+        batch: &mut impl Batch,
         blocked: &Blocked,
         info: &Info,
         next: &str,
     ) -> Result<(), Stop> {
+        self.withhold_if_suspect(&mut work, batch)?;
+        self.clear_removed_columns(&mut work, batch)?;
         let record = if ownership::has_data(info) {
             Some(self.record_occupancy(&mut work)?)
         } else {

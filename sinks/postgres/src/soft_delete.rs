@@ -59,6 +59,8 @@ pub(crate) struct SoftDelete {
     pub sql: String,
     /// The current time, in the type of the column.
     now: &'static str,
+    /// The [cleared](mark::is_cleared) columns of the table, in SQL.
+    pub cleared: Vec<String>,
 }
 
 impl SoftDelete {
@@ -69,6 +71,7 @@ impl SoftDelete {
             name: name.into(),
             sql: quoted(name),
             now: "now()",
+            cleared: Vec::new(),
         })
     }
 
@@ -115,9 +118,15 @@ impl Table {
         Some(format!("SET {sql} = {now}{}", count.unwrap_or_default()))
     }
 
-    /// The assignment that removes the mark of a row.
+    /// The assignments that remove the mark of a row `t`, and the values of columns that have left the
+    /// view since it was marked.
     pub fn undelete(&self) -> Option<String> {
-        Some(format!("{} = NULL", self.soft_delete.as_ref()?.sql))
+        let SoftDelete { sql, cleared, .. } = self.soft_delete.as_ref()?;
+        let mut assignments = format!("{sql} = NULL");
+        for name in cleared {
+            assignments += &format!(", {name} = CASE WHEN t.{sql} IS NULL THEN t.{name} END");
+        }
+        Some(assignments)
     }
 
     /// The suffix that restricts a condition to a row `t` without a mark.

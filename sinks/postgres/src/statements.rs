@@ -190,7 +190,13 @@ impl Table {
 
     /// Updates the rows of the table that have the keys of these rows, or deletes them if `set` is
     /// empty.
-    fn change(&self, chunk: &Chunk, rows: &[Change], set: &str, condition: &str) -> Vec<Statement> {
+    pub fn change(
+        &self,
+        chunk: &Chunk,
+        rows: &[Change],
+        set: &str,
+        condition: &str,
+    ) -> Vec<Statement> {
         let (verb, join) = match set {
             "" => ("DELETE FROM", "USING"),
             _ => ("UPDATE", "FROM"),

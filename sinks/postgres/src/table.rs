@@ -81,6 +81,8 @@ pub(crate) struct Table {
     pub deferred: Vec<Deferred>,
     /// The DDL that gives the table this shape. It runs in the transaction of the snapshot.
     pub ddl: Option<Ddl>,
+    /// The columns that the planned snapshot stops writing, and that stay in the table.
+    pub removed_columns: Vec<String>,
     /// The embedding transforms. Each adds a vector column and a hash column after the view's.
     pub embedders: Vec<Embedder>,
 }

@@ -32,6 +32,8 @@ pub(crate) enum Stop {
     Drifted,
     /// The key of the view with this index has a NULL, and its table may have to change for that.
     NullKey(usize),
+    /// So many rows were rejected that readers may [lose too many](crate::row_loss).
+    Withheld,
     /// The database refused a statement.
     Refused(Refusal),
     /// A row cannot be written, and `on_violation` does not let the sink continue.

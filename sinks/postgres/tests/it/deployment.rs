@@ -114,6 +114,9 @@ impl World {
                 digests.insert(path.into(), digest(&selected.to_string())[..16].into());
             }
         }
+        if let Some(attribute) = self.config["transforms"][0]["attribute"].as_str() {
+            digests.insert("transforms/*/attribute".into(), digest(attribute).into());
+        }
         (name.into(), digests.into())
     }
 

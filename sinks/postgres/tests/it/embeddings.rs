@@ -387,3 +387,35 @@ fn a_repair_replaces_a_vector_of_the_wrong_length() {
         .unwrap();
     assert_eq!(world.query(all), original);
 }
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_removed_transform_leaves_no_vectors_in_live_rows() {
+    let mut world = deployed(t(COLUMNS), config(), &["0 + 1|ab|0"]);
+    world.config = json!({});
+    world
+        .swap("id integer, likes integer", &["0 + 1|0"])
+        .unwrap();
+    let left = "SELECT num_nonnulls(body, meaning, mz_hash_meaning) FROM t";
+    assert_eq!(world.query(left), ["0"]);
+
+    world.config = config();
+    world.swap(COLUMNS, &["0 + 1|aab|0"]).unwrap();
+    assert_eq!(world.query(VECTORS), ["1|{2,1}"]);
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn texts_that_the_service_rejects_count_towards_withholding_a_snapshot() {
+    let rows = |text| Vec::from_iter((0..20).map(|id| format!("0 + {id}|{text}|0")));
+    let good = rows("ab");
+    let mut world = deployed(
+        t(COLUMNS),
+        config(),
+        &Vec::from_iter(good.iter().map(String::as_str)),
+    );
+    let bad = rows("bad");
+    let (code, _) = permanent(world.deploy(&Vec::from_iter(bad.iter().map(String::as_str))));
+    assert_eq!(code, "snapshot-rejected");
+    assert_eq!(world.query(VECTORS).len(), 20);
+}

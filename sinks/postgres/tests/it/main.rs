@@ -20,6 +20,7 @@ mod random_graphs;
 mod random_schemas;
 mod read_back;
 mod refusals;
+mod removed_columns;
 mod rows;
 mod schema_changes;
 mod sequences;

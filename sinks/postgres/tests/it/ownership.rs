@@ -119,7 +119,8 @@ fn a_kept_column_returns_and_keeps_the_users_comment() {
 #[test]
 #[ignore = "needs PostgreSQL"]
 fn a_role_that_does_not_own_the_table_follows_with_the_printed_statements() {
-    let mut world = deployed(t(NARROW), defaults(), &["0 + 1|a"]);
+    let keep = json!({ "on_removed_column": "keep" });
+    let mut world = deployed(t(NARROW), keep, &["0 + 1|a"]);
     world.disown();
     let mut follow = |columns, row, code: Option<&str>| {
         if let Some(code) = code {

@@ -238,7 +238,8 @@ fn a_role_without_temporary_tables_is_given_the_grant_by_check_and_by_a_snapshot
 #[ignore = "needs PostgreSQL"]
 fn a_kept_column_does_not_make_the_row_of_a_rejected_update_stale() {
     let rows = ["0 + 1|a|x", "0 + 2|b|y", "0 + 3|c|z", "0 + 4|d|w"];
-    let mut world = deployed(t("id integer, v text, old text"), defaults(), &rows);
+    let keep = json!({ "on_removed_column": "keep" });
+    let mut world = deployed(t("id integer, v text, old text"), keep, &rows);
     world.run("ALTER TABLE t ALTER v SET NOT NULL, ADD UNIQUE (v)");
     world
         .swap(

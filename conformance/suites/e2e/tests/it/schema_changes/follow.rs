@@ -4,7 +4,7 @@ use super::*;
 
 impl Deployed {
     /// How many rows readers find under a view's name, or under that of a single view `t`.
-    async fn visible(&self, view: Option<&str>) -> Option<usize> {
+    pub(super) async fn visible(&self, view: Option<&str>) -> Option<usize> {
         let suffix = view.map(|view| format!("-{view}")).unwrap_or_default();
         if self.postgres.is_some() {
             let table = view.unwrap_or("t");
@@ -17,7 +17,11 @@ impl Deployed {
         }
         if self.search.is_some() {
             let found = self
-                .http("POST", &format!("/ALIAS{suffix}/_search"), "{}")
+                .http(
+                    "POST",
+                    &format!("/ALIAS{suffix}/_search"),
+                    r#"{"size": 100}"#,
+                )
                 .await?;
             return Some(found["hits"]["hits"].as_array().unwrap().len());
         }

@@ -4,6 +4,7 @@
 mod advice;
 mod follow;
 mod postgres;
+mod rejected;
 
 use std::ffi::OsStr;
 use std::path::PathBuf;

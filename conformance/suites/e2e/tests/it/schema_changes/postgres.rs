@@ -20,7 +20,7 @@ async fn the_applications_objects_stay_and_a_removed_column_is_dropped_on_reques
     )
     .await;
     stop(sink.running().await).await;
-    assert_eq!(sink.sql(ROWS).await, ["(2,b,5000000000,m,x)", "(3,,1,,y)"]);
+    assert_eq!(sink.sql(ROWS).await, ["(2,,5000000000,m,x)", "(3,,1,,y)"]);
     let kept = "TABLE child; SELECT count(*) FROM app; SELECT 'by_n'::regclass; \
                 SELECT has_table_privilege('public', 't', 'SELECT')";
     assert_eq!(sink.sql(kept).await, ["2", "2", "by_n", "t"]);
@@ -30,7 +30,7 @@ async fn the_applications_objects_stay_and_a_removed_column_is_dropped_on_reques
     sink.sql("ALTER TABLE t ADD CHECK (n > 0)").await;
     sink.swap("k int, n bigint", "(2, 1), (4, -1)").await;
     stop(sink.running().await).await;
-    assert_eq!(sink.sql(ROWS).await, ["(2,b,1,m)"]);
+    assert_eq!(sink.sql(ROWS).await, ["(2,,1,m)"]);
 }
 
 #[tokio::test]
@@ -57,4 +57,23 @@ async fn a_lock_timeout_a_kill_and_a_rollback_leave_the_old_shape() {
     host.until_logged("lock timeout").await;
     drop(reader);
     sink.verified(&mut host).await;
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_removed_column_is_cleared_only_in_the_sinks_rows_of_a_shared_table() {
+    let (sink, host) = Deployed::start(Kind::Postgres).await;
+    stop(host).await;
+    // Without the mark of its creator, the table is the application's.
+    sink.sql("COMMENT ON TABLE t IS NULL").await;
+    sink.command("resnapshot --yes").await.assert_clean();
+    sink.command("run --once").await.assert_clean();
+    sink.sql("INSERT INTO t VALUES (9, 'mine', 1)").await;
+    sink.swap("k int, cost int", "(1, 20)").await;
+    let announcement = "the columns \"n\", \"v\" of the table";
+    sink.command("check")
+        .await
+        .assert(0, &[announcement, "on_removed_column"]);
+    sink.command("run --once").await.assert_clean();
+    assert_eq!(sink.sql(ROWS).await, ["(1,,,20)", "(9,mine,1,)"]);
 }
