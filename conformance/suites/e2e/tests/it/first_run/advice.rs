@@ -41,7 +41,9 @@ async fn advised_flags_grant_a_header_and_accept_a_status() {
         receiver.url()
     );
     let filled_in = |command: &str| {
+        let url = format!("{}/hook", receiver.url());
         let values = [
+            ("--to ", url.as_str()),
             ("x-shop=", "a"),
             ("interval =", "100ms"),
             ("headers=", "[\"x-shop\"]"),
@@ -58,7 +60,7 @@ async fn advised_flags_grant_a_header_and_accept_a_status() {
     let refused = shell.sh(&line, 1).await;
     assert!(refused.says("responded with 422"), "{}", refused.output);
     let pasted = shell.sh(advised_command(&refused, "status"), 2).await;
-    pasted.assert(2, &["--set still has the placeholder HIDDEN"]);
+    pasted.assert(2, &["--to still has the placeholder HIDDEN"]);
     let status = filled_in(advised_command(&refused, "status"));
     let shown = shell.sh(&status, 0).await;
     // Other errors of a first snapshot advise this.
