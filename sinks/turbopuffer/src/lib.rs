@@ -31,6 +31,7 @@ mod client;
 mod config;
 mod diagnose;
 mod encode;
+mod exact;
 mod findings;
 mod ids;
 mod incarnation;
@@ -42,6 +43,7 @@ mod read_back;
 mod requests;
 mod retire;
 mod row_limit;
+mod row_loss;
 mod scalar;
 mod schema;
 mod schema_updates;
@@ -58,6 +60,7 @@ mod vector;
 pub use config::{
     Config, DistanceMetric, Element, FullText, FullTextOptions, IdType, Transform, Vector,
 };
+pub use mz_sink_guest::row_loss::OnRejectedSnapshot;
 pub use namespace_settings::{Encryption, Pinning, Sharding};
 pub use sink::Turbopuffer;
 pub use types::AttributeType;
