@@ -28,7 +28,6 @@ metadata:
   name: orders
   namespace: acme
 spec:
-  version: 2
   component: { builtin: postgres }
   source: { object: materialize.acme.orders, key: [id], typed_values: true }
   sink: { schema: public }

@@ -156,7 +156,7 @@ impl Document {
             }
             error
         })?;
-        config.edited_settings = Some(tenants::collect(config.version, "", &[(path, &text)]));
+        config.edited_settings = Some(tenants::collect(&config, "", &[(path, &text)]));
         Ok(config)
     }
 

@@ -35,7 +35,9 @@ pub(crate) const MOST_ATTEMPTS: u32 = 1000;
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, expecting = "a table")]
 pub(super) struct File {
-    pub(super) version: Option<i64>,
+    /// Selects nothing. Reading the file has already checked it.
+    #[serde(rename = "version")]
+    pub(super) _version: Option<i64>,
     pub(super) sink_id: String,
     #[serde(default)]
     pub(super) materialize: MaterializeSection,

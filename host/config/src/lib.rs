@@ -165,8 +165,6 @@ pub struct Config {
     /// What the text does not say. Internal.
     #[doc(hidden)]
     pub provenance: provenance::Provenance,
-    /// Selects the defaults of `source`.
-    version: i64,
     identity_rules: BTreeMap<String, IdentityRule>,
     request_quotas: Vec<RequestQuota>,
     has_placeholder_secrets: bool,
@@ -292,7 +290,6 @@ impl Config {
             .collect();
         let mut config = Self {
             sink_id: file.sink_id,
-            version: file.version.unwrap_or(1),
             memory_budget: file.materialize.memory_budget,
             materialize: file.materialize.into(),
             source: file.source.clone().into(),
@@ -414,7 +411,7 @@ impl Config {
             return settings.clone();
         }
         let text = parse::read_file(&self.file).unwrap_or_default();
-        tenants::collect(self.version, "", &[(&self.file, &text)])
+        tenants::collect(self, "", &[(&self.file, &text)])
     }
 
     /// The PostgreSQL connections that the sink can use: all but those of the host's stores.

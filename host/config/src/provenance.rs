@@ -12,6 +12,9 @@ use serde::{Deserialize, Serialize};
 pub struct Provenance {
     /// Set if flags have edited the settings that say where the sink writes.
     pub overrides: Option<Overridden>,
+    /// The part of the configuration that comes from flags. `None` if no flag does, or if the
+    /// command names its sink id, and so may change that sink.
+    pub command_line: Option<CommandLine>,
     /// What `--from` or `--query` has resolved to.
     pub names: Vec<Resolution>,
     /// The objects behind those names, and when they were looked up.
@@ -26,6 +29,15 @@ pub struct Provenance {
     pub state_directory: Option<PathBuf>,
     /// The connections to Materialize that both the sink's tenant and its process allow.
     pub sessions: Option<usize>,
+}
+
+/// The settings that a command takes from its flags instead of a file.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum CommandLine {
+    /// All settings, and the sink id is derived from some of them.
+    Derived,
+    /// The keys that `--set` has changed in a file, each split at its dots.
+    Edits(Vec<Vec<String>>),
 }
 
 /// Digests of a configuration without its flags.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use mz_sink_protocol::catalog::{CatalogError, ObjectRef};
+use mz_sink_protocol::catalog::{CatalogError, ObjectRef, split_name};
 use mz_sink_protocol::evolution::{OnSchemaChange, SchemaPolicy};
 use mz_sink_protocol::recovery::{Holds, Resync, Settings, SinkSpec};
 use mz_sink_protocol::session::{KeyCheck, OnHistoryLoss, OnViewError, SourcePolicy};
@@ -75,6 +75,16 @@ pub struct SourceView {
     #[serde(default, deserialize_with = "columns")]
     #[schemars(with = "Columns")]
     pub key: Vec<String>,
+}
+
+impl SourceView {
+    /// Returns the name that the sink sees, or `None` if `object` is not a valid name. Internal.
+    #[doc(hidden)]
+    pub fn name_in_sink(&self) -> Option<String> {
+        self.name
+            .clone()
+            .or_else(|| split_name(&self.object)?.pop())
+    }
 }
 
 /// What to do when the history since the last commit is lost.
@@ -187,6 +197,12 @@ fn hold_limit<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Durat
 }
 
 impl SourceSection {
+    /// Returns whether the operator has asked the sink to stop instead of closing a gap. Following
+    /// a schema change or waiting for a failing view would leave a gap too.
+    pub(crate) fn refuses_gaps(&self) -> bool {
+        self.on_history_loss == Some(HistoryLossSetting::Stall)
+    }
+
     /// Returns the field and the problem if `query` cannot be used as it is written.
     pub(crate) fn check_query(&self) -> Result<(), (String, String)> {
         let wrong = |field: &str, message: &str| Err((format!("source.{field}"), message.into()));
@@ -261,9 +277,10 @@ impl Config {
     pub fn source_settings(&self) -> Settings {
         let (section, views) = (&self.source_section, self.source.views());
         let objects = views.iter().map(|it| ObjectRef::from_released(&it.object));
-        let (key_check, on_change, on_view_error) = match self.version {
-            1 => (KeyCheck::Warn, OnSchemaChange::Stop, OnViewError::Stall),
-            _ => (KeyCheck::Watch, OnSchemaChange::Follow, OnViewError::Wait),
+        let (on_change, on_view_error) = if section.refuses_gaps() {
+            (OnSchemaChange::Stop, OnViewError::Stall)
+        } else {
+            (OnSchemaChange::Follow, OnViewError::Wait)
         };
         let mut schema = SchemaPolicy::default();
         schema.on_change = section.on_schema_change.unwrap_or(on_change);
@@ -289,8 +306,8 @@ impl Config {
                 (None, Some(_)) => Holds::Never,
             },
             retry_attempts: self.retry.attempts,
-            key_check: section.key_check.unwrap_or(key_check),
-            keeps_duplicated_keys: self.version > 1,
+            key_check: section.key_check.unwrap_or(KeyCheck::Watch),
+            keeps_duplicated_keys: true,
             stream_above: Some(STREAM_ABOVE),
             memory_budget: Some(self.memory_budget),
             runner: self.runner,
@@ -321,30 +338,35 @@ mod tests {
     }
 
     #[test]
-    fn the_version_selects_the_defaults_and_explicit_settings_win() {
-        let explicit = "version = 2\nsource.key_check = 'trust'\nsource.on_schema_change = 'stop'\n\
+    fn the_defaults_ignore_the_version_and_explicit_settings_win() {
+        const DEFAULTS: &str = "(Watch, Follow, Wait, true)";
+        let explicit = "source.key_check = 'trust'\nsource.on_schema_change = 'stop'\n\
                         source.on_view_error = 'stop'";
+        let stops = "source.on_history_loss = 'stop'";
+        let follows = format!("{stops}\nsource.on_schema_change = 'follow'");
         for (top, expected, shown) in [
-            ("", "(Warn, Stop, Stall, false)", "warn stop stop 1"),
+            ("", DEFAULTS, "watch follow wait"),
+            ("version = 1", DEFAULTS, "watch follow wait"),
+            ("version = 2", DEFAULTS, "watch follow wait"),
             (
-                "version = 1",
-                "(Warn, Stop, Stall, false)",
-                "warn stop stop 1",
+                "source.on_history_loss = 'resnapshot'",
+                DEFAULTS,
+                "watch follow wait",
             ),
+            (stops, "(Watch, Stop, Stall, true)", "watch stop stop"),
             (
-                "version = 2",
-                "(Watch, Follow, Wait, true)",
-                "watch follow wait 2",
+                &follows,
+                "(Watch, Follow, Stall, true)",
+                "watch follow stop",
             ),
-            (explicit, "(Trust, Stop, Stall, true)", "trust stop stop 2"),
+            (explicit, "(Trust, Stop, Stall, true)", "trust stop stop"),
         ] {
             let own = format!("{top}\ncomponent.file = 'builtin:webhook'\nsource.object = 'd.s.t'");
             let url = "materialize.url = 'postgres://h'";
             let text = format!("{own}\nsink_id = 's'\n{url}");
             let alone = Config::parse(&text, "c.toml".as_ref(), |_| None).expect("valid");
 
-            // The version of a tenant's file does not apply to its sinks.
-            let tenant = format!("version = 2\nobjects = ['d.s.*']\n{url}");
+            let tenant = format!("version = 1\nobjects = ['d.s.*']\n{url}");
             let name = SinkName {
                 tenant: "a".into(),
                 sink: "s".into(),
@@ -365,11 +387,10 @@ mod tests {
                 assert_eq!(format!("{found:?}"), expected, "{top}");
             }
             let settings = sink.settings();
-            let values =
-                ["key_check", "on_schema_change", "on_view_error", "version"].map(|name| {
-                    let setting = settings.iter().find(|it| it.name.ends_with(name));
-                    setting.expect(name).value.replace('"', "")
-                });
+            let values = ["key_check", "on_schema_change", "on_view_error"].map(|name| {
+                let setting = settings.iter().find(|it| it.name.ends_with(name));
+                setting.expect(name).value.replace('"', "")
+            });
             assert_eq!(values.join(" "), shown, "{top}");
         }
     }

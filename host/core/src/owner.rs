@@ -5,7 +5,9 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-pub use crate::checkpoint::binding::{Binding, Claim, Claimed, Origin, QueryNames, Receiver};
+pub use crate::checkpoint::binding::{
+    Binding, Claim, Claimed, Origin, QueryNames, Receiver, Routing, SettingDigests,
+};
 
 /// `N` bytes, serialized as hexadecimal digits. Values are read from checkpoints, which an
 /// untrusted component controls, and allowing only hex digits makes them safe to use in file paths.

@@ -273,7 +273,7 @@ impl<'a, S: Sink> Writer<'a, S> {
         if let Some(ledger) = &mut self.ledger {
             ledger.set_stamp(identity.stamp.clone());
         }
-        Ok(Some(identity.claim))
+        Ok(Some(identity.claim.clone()))
     }
 
     /// Compares the ledger, if there is one, with the checkpoint `stored`. Updates `stored` if the

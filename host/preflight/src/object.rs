@@ -107,8 +107,7 @@ pub fn unproved_key(key: &[String]) -> String {
     format!(
         "the key ({}) is not proved unique, and a temporary duplicate would silently delete its row \
          from the target; use GROUP BY or DISTINCT ON in the view, or set source.key_check = \
-         \"watch\" to detect duplicates (with previous rows, also version = 2), \
-         or \"trust\" if there can be none",
+         \"watch\" to detect duplicates, or \"trust\" if there can be none",
         key.join(", ")
     )
 }

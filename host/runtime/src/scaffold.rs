@@ -206,7 +206,7 @@ impl Scaffold {
     /// password.
     pub fn toml(&self) -> String {
         let line = |key: &str, value: &str| format!("{key} = {}\n", Value::from(value));
-        let mut text = format!("version = 2\n{}", line("sink_id", &self.sink_id));
+        let mut text = line("sink_id", &self.sink_id);
         let key = match self.component {
             ComponentPlace::File(_) => "component.file",
             ComponentPlace::Image(_) => "component.image",

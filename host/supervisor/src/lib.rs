@@ -61,6 +61,8 @@ pub use mz_sink_message::Form;
 pub use reconcile::{STOP_WITHIN, SupervisorOptions, supervise};
 #[doc(hidden)]
 pub use resources::component_runtime;
+#[doc(hidden)]
+pub use sessions::watch_connections;
 pub use shard::Shard;
 pub use single::run_single;
 #[doc(hidden)]

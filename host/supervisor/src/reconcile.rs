@@ -8,6 +8,8 @@ use std::time::{Duration, Instant};
 use futures::future::join_all;
 use mz_sink_admin::{Fleet, RecentLog};
 use mz_sink_config::tenants::{Listing, Serve, SinkName, TenantSink};
+use mz_sink_driver::timers;
+use mz_sink_message::Form;
 use mz_sink_runtime::Failure;
 use mz_sink_runtime::escape::one_line;
 use tokio::runtime::Handle;
@@ -16,7 +18,7 @@ use tokio::sync::watch;
 use crate::admin::SinkOperations;
 use crate::admin_server::{self, AdminServer};
 use crate::config_errors::ErrorLog;
-use crate::debounce::{Debouncer, SETTLE};
+use crate::debounce::{Debouncer, RemovalDelay, SETTLE, SETTLE_REMOVAL};
 use crate::deploy::Deployer;
 use crate::env;
 use crate::failure_cleanup::FailureCleanup;
@@ -75,6 +77,9 @@ pub async fn supervise(
     operations.catalog = source.catalog();
     fleet.set_form(source.form());
     let admin = AdminServer::start(&settings, Arc::new(operations), options.log).await?;
+    // Only files can be read while they are half written.
+    let reads_files = source.form() == Form::Tenant;
+    let removal_delay = reads_files.then(|| RemovalDelay::new(timers::shortened(SETTLE_REMOVAL)));
     let mut sinks = Reconciler {
         fleet,
         admin,
@@ -82,6 +87,7 @@ pub async fn supervise(
         shard: options.shard,
         handles: BTreeMap::new(),
         debouncer: Debouncer::default(),
+        removal_delay,
         failure_cleanup: FailureCleanup::new(&first.serve.state_dir),
         serve: first.serve.clone(),
         error_log: ErrorLog::default(),
@@ -153,6 +159,7 @@ struct Reconciler {
     shard: Shard,
     handles: BTreeMap<SinkName, SinkHandle>,
     debouncer: Debouncer,
+    removal_delay: Option<RemovalDelay>,
     failure_cleanup: FailureCleanup,
     /// The settings that the process has started with.
     serve: Serve,
@@ -168,6 +175,9 @@ impl Reconciler {
     /// anything is still changing.
     fn reconcile(&mut self, listing: Listing) -> bool {
         let mut stability = self.debouncer.compare(&listing);
+        if let Some(delay) = &mut self.removal_delay {
+            delay.hold_back(&listing, Instant::now(), &mut stability);
+        }
         self.handles.retain(|name, handle| {
             let is_known =
                 !stability.unstable.contains(name) && !listing.unread.contains(&name.tenant);

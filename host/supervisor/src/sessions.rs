@@ -1,6 +1,6 @@
 //! Counts the connections to Materialize that `sessions` does not limit.
 //!
-//! The key watches of version 2 are not charged, because released configurations would stop running.
+//! Key watches are not charged, because only Materialize knows which keys need one.
 
 use std::collections::BTreeMap;
 
@@ -18,22 +18,23 @@ struct Connections {
     shared: usize,
 }
 
+/// Returns how many connections the sink can keep open to watch its keys. Internal.
+pub fn watch_connections(sink: &TenantSink) -> usize {
+    if sink.config.source_settings().key_check != KeyCheck::Watch {
+        return 0;
+    }
+    // A key that is not configured is inferred, and so proved.
+    let views = sink.config.source.views();
+    views.iter().filter(|view| !view.key.is_empty()).count()
+}
+
 impl Connections {
     fn of(sink: &TenantSink) -> Self {
-        let (settings, views) = (sink.config.source_settings(), sink.config.source.views());
-        let mut all = Self {
-            charged: views.len() + 1,
-            ..Self::default()
-        };
-        if settings.key_check == KeyCheck::Watch {
-            if settings.keeps_duplicated_keys {
-                // A key that is not configured is inferred, and so proved.
-                all.watches = views.iter().filter(|view| !view.key.is_empty()).count();
-            } else {
-                all.charged += 2 * views.len();
-            }
+        Self {
+            charged: sink.config.source.views().len() + 1,
+            watches: watch_connections(sink),
+            shared: 0,
         }
-        all
     }
 
     fn add(&mut self, other: Self) {
@@ -125,13 +126,12 @@ mod tests {
                       `sessions` in tenants/acme.toml is 21: 21 within that limit, 20 for key watches";
         let process = "the process can keep up to 47 connections";
         for (limits, settings, expected) in [
-            ((21, 30), "version = 2", &[tenant, process][..]),
-            ((21, 47), "version = 2", &[tenant]),
-            ((47, 30), "version = 2", &[process]),
-            ((20, 30), "version = 2", &[]),
-            ((21, 30), "version = 1", &[]),
-            ((21, 30), "version = 2\nenabled = false", &[]),
-            ((21, 30), "version = 2\nsource.key_check = 'trust'", &[]),
+            ((21, 30), "", &[tenant, process][..]),
+            ((21, 47), "", &[tenant]),
+            ((47, 30), "", &[process]),
+            ((20, 30), "", &[]),
+            ((21, 30), "enabled = false", &[]),
+            ((21, 30), "source.key_check = 'trust'", &[]),
         ] {
             let directory = one_tenant();
             for (file, text) in [

@@ -42,6 +42,7 @@ impl SinkState for ModelState {
                 component: None,
             },
             claim: Claim {
+                routing: None,
                 owner,
                 binding: Binding::default(),
                 needs_snapshot: false,

@@ -25,7 +25,7 @@ pub struct OverrideArguments {
     /// Also grant HTTP requests at or below this URL. Repeatable.
     #[arg(long, value_name = "URL")]
     allow: Vec<String>,
-    /// The id under which the checkpoint is stored. Sinks that differ only in `--set` each need one.
+    /// The id under which the checkpoint is stored. Name a new one for a second sink, or the old one to change a sink.
     #[arg(long, value_name = "ID")]
     pub(super) sink_id: Option<String>,
     /// Deliver arrays, jsonb, times and bytea as typed JSON. Sets source.typed_values.

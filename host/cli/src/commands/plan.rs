@@ -6,7 +6,7 @@ use clap::Args;
 use mz_sink_message::plural::counted;
 use mz_sink_runtime::Failure;
 use mz_sink_supervisor::plan::{self, Change, Comparison};
-use mz_sink_supervisor::read_directory;
+use mz_sink_supervisor::{read_directory, watch_connections};
 use serde_json::{Value, json};
 
 use crate::commands::runtime::block_on;
@@ -84,14 +84,20 @@ fn show(arguments: &Arguments, listing: &Listing) -> Result<(), Failure> {
         let views = sink.config.source.views();
         let objects: Vec<_> = views.iter().map(|view| view.object.as_str()).collect();
         let component = sink.component.to_string();
+        let watches = watch_connections(sink);
         let fields = json!({
             "sink": name.to_string(),
             "enabled": sink.enabled,
             "objects": objects,
             "component": component,
+            "watch_connections": watches,
         });
         let off = if sink.enabled { "" } else { " (disabled)" };
-        let line = format!("{name}: {} with {component}{off}", objects.join(", "));
+        let mut line = format!("{name}: {} with {component}{off}", objects.join(", "));
+        if sink.enabled && watches > 0 {
+            let connections = counted(watches, "connection", "connections");
+            line.push_str(&format!("; up to {connections} for key watches"));
+        }
         text += &arguments.line(&fields, &line);
     }
     let (errors, found) = block_on(plan::review(listing))?;

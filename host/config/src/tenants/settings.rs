@@ -19,9 +19,8 @@ const SOURCE: [&str; 6] = [
     "source.key_check",
 ];
 
-/// The defaults in which version 1 differs from the example.
-const VERSION_1: &str = "version = 1\n\
-    source = { key_check = 'warn', on_schema_change = 'stop', on_view_error = 'stop' }";
+/// The defaults that differ from the example for a sink that stops on lost history.
+const WITHOUT_GAPS: &str = "source = { on_schema_change = 'stop', on_view_error = 'stop' }";
 
 /// The defaults that are others for tenants.
 const BUFFER: &str = "buffer = { memory = '16MiB', spill = '1GiB' }";
@@ -80,11 +79,11 @@ pub(super) fn all(
         computed("checkpoint.store", store);
     }
     let files = [tenant, own].map(|file| (file.path.as_path(), file.text.as_str()));
-    collect(config.version, &defaults, &files)
+    collect(config, &defaults, &files)
 }
 
 /// The settings in a default text and in files, of which the last one counts.
-pub(crate) fn collect(version: i64, defaults: &str, files: &[(&Path, &str)]) -> Vec<Setting> {
+pub(crate) fn collect(config: &Config, defaults: &str, files: &[(&Path, &str)]) -> Vec<Setting> {
     let mut all = BTreeMap::new();
     let mut add = |text: &str, origin: &Origin, is_wanted: &dyn Fn(&str) -> bool| {
         // The file may have changed since it was checked.
@@ -100,13 +99,8 @@ pub(crate) fn collect(version: i64, defaults: &str, files: &[(&Path, &str)]) -> 
         SECTIONS.iter().any(|section| name.starts_with(section)) || SOURCE.contains(&name)
     };
     add(crate::EXAMPLE, &Origin::Default, &has_default);
-    match files.last().filter(|_| version > 1) {
-        Some((own, _)) => add(
-            &format!("version = {version}"),
-            &Origin::File((*own).to_owned()),
-            &|_| true,
-        ),
-        None => add(VERSION_1, &Origin::Default, &|_| true),
+    if config.source_section.refuses_gaps() {
+        add(WITHOUT_GAPS, &Origin::Default, &|_| true);
     }
     add(defaults, &Origin::Default, &|_| true);
     let of_sink = |name: &str| !OF_TENANT.contains(&name);

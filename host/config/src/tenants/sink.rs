@@ -36,10 +36,10 @@ const OF_OPERATOR: &str = "sink_id materialize grants capabilities secrets signi
 #[derive(Debug, serde::Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, expecting = "a table")]
 pub(super) struct SinkFile {
-    /// With 2, the sink by default watches an unproved key, follows schema changes and waits for a
-    /// failing view. Default: 1.
+    /// Accepted for older configurations. It has no effect.
+    #[serde(rename = "version")]
     #[schemars(range(min = 1, max = parse::VERSION))]
-    version: Option<i64>,
+    _version: Option<i64>,
     /// Whether the sink runs.
     #[serde(default = "yes")]
     enabled: bool,
@@ -184,7 +184,7 @@ impl SinkFile {
             .store
             .get_or_insert_with(|| LedgerStore::File(folder.join("ledger")));
         let file = file::File {
-            version: self.version,
+            _version: None,
             sink_id: format!("{}.{}", name.tenant, name.sink),
             materialize: serve.materialize.with(tenant.materialize),
             source: self.source,

@@ -80,7 +80,7 @@ impl CatalogError {
             ))
             .advise_with(
                 "create it again, or use a new {} with an empty target. To read a new object into the \
-                 same target, a configuration of version 1 also needs source.refollow = true",
+                 same target, a sink that stops on schema changes also needs source.refollow = true",
                 [setting("sink_id")],
             ),
             Self::Awaited(name) => Message::new(format!(

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::Checkpoint;
-use super::binding::Binding;
+use super::binding::{Binding, Routing};
 use super::component::Component;
 use super::digest::{Digests, digest};
 use super::settings::{FULL_NAME, StoredSettings, changed};
@@ -30,6 +30,8 @@ pub struct Annotations {
     pub(crate) owner: Option<Owner>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) binding: Option<Binding>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) routing: Option<Routing>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) component: Option<Component>,
     /// The new component name that an operator has accepted as a rename.

@@ -1,6 +1,8 @@
 //! The data that a worker or operator command records when it claims a checkpoint. The next run
 //! uses this data to recognize the same sink. Internal to the host; not a stable API.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use super::Checkpoint;
@@ -82,13 +84,30 @@ pub struct Binding {
     pub release: Option<u32>,
 }
 
+/// A digest for each setting, by its name in the configuration.
+pub type SettingDigests = BTreeMap<String, Hex<8>>;
+
+/// The settings that may select a sink's rows or name their destination. The checkpoint records
+/// them so that a command with other flags is not mistaken for the same sink.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Routing {
+    /// The settings that apply to all views.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub settings: SettingDigests,
+    /// The source and the own settings of each view, by its name.
+    pub views: BTreeMap<String, SettingDigests>,
+}
+
 /// The data that a writer adds to the checkpoint when it claims a new epoch.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Claim {
     /// The owner of the sink's state, such as its ledger and dead letters.
     pub owner: Owner,
     /// The source, receiver and stores with which this writer started.
     pub binding: Binding,
+    /// The routing with which this writer started. `None` if no flag can configure the sink.
+    pub routing: Option<Routing>,
     /// Whether a snapshot is needed because another sink has written to the target after this
     /// sink's last write.
     pub needs_snapshot: bool,
@@ -96,15 +115,24 @@ pub struct Claim {
 
 impl Claim {
     /// Records the claim in a checkpoint that an operator command writes. An already recorded
-    /// receiver or query is not overwritten, so that the next worker can still detect a change.
-    /// However, if every view awaits a snapshot, the current query replaces the recorded query.
-    pub fn annotate(self, checkpoint: &mut Checkpoint) {
+    /// receiver, query or routing is not overwritten, so that the next worker can still detect a
+    /// change. However, the views that await a snapshot take the current values.
+    pub fn annotate(&self, checkpoint: &mut Checkpoint) {
         let keeps_rows = checkpoint.views.iter().any(|view| !view.needs_snapshot);
+        let routing = if keeps_rows {
+            self.routing_of_snapshots(checkpoint)
+        } else {
+            self.routing.clone()
+        };
         checkpoint.annotate(|annotations| {
             let recorded = annotations.binding.unwrap_or_default();
+            annotations.routing = routing;
             annotations.owner = Some(self.owner);
             annotations.binding = Some(Binding {
-                receiver: recorded.receiver.or(self.binding.receiver),
+                receiver: recorded
+                    .receiver
+                    .filter(|_| keeps_rows)
+                    .or(self.binding.receiver),
                 query: recorded.query.filter(|_| keeps_rows).or(self.binding.query),
                 // Keep the recorded release even if it is `None`, because a missing release can
                 // make the next worker take a snapshot.
@@ -112,6 +140,19 @@ impl Claim {
                 ..self.binding
             });
         });
+    }
+
+    /// Returns the recorded routing, with the current settings of the views that await a snapshot.
+    fn routing_of_snapshots(&self, checkpoint: &Checkpoint) -> Option<Routing> {
+        let mut recorded = checkpoint.annotations().routing?;
+        let current = self.routing.as_ref()?;
+        for view in checkpoint.views.iter().filter(|view| view.needs_snapshot) {
+            match current.views.get(&view.name) {
+                Some(settings) => recorded.views.insert(view.name.clone(), settings.clone()),
+                None => recorded.views.remove(&view.name),
+            };
+        }
+        Some(recorded)
     }
 }
 
@@ -127,6 +168,12 @@ pub struct Claimed {
     pub component: Option<String>,
     /// The source, receiver and stores that the last claim recorded.
     pub binding: Option<Binding>,
+    /// The routing that the last claim recorded.
+    pub routing: Option<Routing>,
+    /// The names of the views that the checkpoint lists.
+    pub views: Vec<String>,
+    /// Whether the sink has committed a frontier.
+    pub has_committed: bool,
     /// The tag of the last batch recorded in the ledger. A ledger matches the checkpoint if its
     /// manifest lists this tag.
     pub tag: Option<String>,
@@ -146,6 +193,13 @@ impl Claimed {
             environment: annotations.environment,
             component: annotations.component.map(|component| component.name),
             binding: annotations.binding,
+            routing: annotations.routing,
+            views: checkpoint
+                .views
+                .iter()
+                .map(|view| view.name.clone())
+                .collect(),
+            has_committed: checkpoint.frontier.is_some(),
             tag: annotations.ledger,
             awaits_snapshot: checkpoint.frontier.is_none()
                 || checkpoint.views.iter().all(|view| view.needs_snapshot),

@@ -73,8 +73,8 @@ pub struct Settings {
     pub retry_attempts: u32,
     pub key_check: KeyCheck,
     /// Whether a key that is found to be duplicated stays in the target. If so, its dead letter is
-    /// cleared once the key is unique again. Version 1 of the configuration instead deletes the key
-    /// and keeps the dead letter.
+    /// cleared once the key is unique again. It is false only for a driver that uses the released
+    /// `SourcePolicy`, which deletes the key and keeps the dead letter.
     pub keeps_duplicated_keys: bool,
     /// The size in bytes above which a snapshot is streamed to the sink instead of being buffered
     /// first.
@@ -248,9 +248,9 @@ impl SinkSpec {
         self.connections(config) + usize::from(self.settings.stream_above.is_some())
     }
 
-    /// Returns how many of [`Self::connections`] count towards a quota. With configuration version
-    /// 2, connections that watch for duplicate keys are not counted. That version enables watching
-    /// by default, and only a catalog lookup shows whether the connections are needed.
+    /// Returns how many of [`Self::connections`] count towards a quota. Connections that watch
+    /// for duplicate keys are not counted, because watching is the default, and
+    /// only a catalog lookup shows whether the connections are needed.
     pub fn charged_connections(&self, config: &SessionConfig) -> usize {
         if self.keeps_duplicated_keys() {
             config.connections()

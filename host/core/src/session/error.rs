@@ -151,10 +151,23 @@ pub enum SessionError {
     CheckpointMissing,
     /// The ledger at the given location belongs to another sink.
     ForeignState(String),
-    /// A command-line flag overrides the receiver for which the checkpoint was written. The
-    /// original receiver would then miss changes.
+    /// The command's flags select other rows or another destination than the checkpoint records.
+    /// Continuing would take changes from the sink's earlier command, or delete its rows.
     #[doc(hidden)]
-    ReceiverOverridden(String),
+    CommandLineChanged {
+        /// The id that both commands have.
+        sink_id: String,
+        /// What the command does differently, such as `changes sink.when`.
+        change: String,
+    },
+    /// A new sink differs from a sink on this machine only in the query of its URL.
+    #[doc(hidden)]
+    UrlQueryChanged {
+        /// The id that the command has derived.
+        sink_id: String,
+        /// The flags that continue the other sink.
+        earlier_flags: String,
+    },
     /// The store of dead letters cannot be used, and a retry would not help.
     #[doc(hidden)]
     DeadLetterStore(String),
@@ -233,7 +246,7 @@ impl SessionError {
             Self::Ledger(_) => "ledger",
             Self::ForeignState(_) => "foreign-state",
             Self::OtherRows(_) => "other-rows",
-            Self::ReceiverOverridden(_) => "receiver-changed",
+            Self::CommandLineChanged { .. } | Self::UrlQueryChanged { .. } => "receiver-changed",
             Self::CheckpointWentBack { .. } => "checkpoint-went-back",
             Self::Fenced { .. } => "fenced",
             Self::SinkRetryable(_) => "sink-retryable",

@@ -265,15 +265,25 @@ impl SessionError {
                  retire` with its configuration, or delete its ledger",
                 [setting("ledger.store")],
             ),
-            Self::ReceiverOverridden(id) => Message::new(
-                "a flag overrides the receiver that this sink's checkpoint was written for, which would \
-                 then miss changes; nothing was changed",
+            Self::CommandLineChanged { sink_id, change } => Message::new(format!(
+                "this command has the id of an existing sink, but {change}, so that sink's target \
+                 could lose rows or miss changes; nothing was changed"
+            ))
+            .advise_with(
+                "For a second sink, add --sink-id with a new id, and --set checkpoint.store=file:PATH \
+                 if its checkpoint is in a file that is not named after the id. To change the \
+                 existing sink, add --sink-id {}",
+                [text(shell_word(sink_id))],
+            ),
+            Self::UrlQueryChanged { sink_id, earlier_flags } => Message::new(
+                "a sink on this machine differs from this one only in the query of its URL. A new \
+                 sink would send all rows again, and never the deletes that are due; nothing was \
+                 changed",
             )
             .advise_with(
-                "To try another receiver, add --sink-id with a new id, and --set \
-                 checkpoint.store=file:PATH if the checkpoint's file is not named after the id. To move \
-                 the sink there, change its configuration, or add --sink-id {}",
-                [text(shell_word(id))],
+                "To continue that sink, as after rotating a token, add {} from now on. For a second \
+                 sink, add --sink-id with a new id, such as {}",
+                [text(earlier_flags.clone()), text(shell_word(sink_id))],
             ),
             Self::Unexpected { event, state } => Message::new(format!(
                 "internal error: {event} is unexpected while {state}"

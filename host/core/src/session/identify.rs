@@ -154,7 +154,11 @@ impl Session {
         };
         let admission = admit(stored, lookup, &self.spec.settings.schema, &self.config)?;
         let mut current = admission.views;
-        let is_superseded = self.writer.claim.is_some_and(|claim| claim.needs_snapshot);
+        let is_superseded = self
+            .writer
+            .claim
+            .as_ref()
+            .is_some_and(|claim| claim.needs_snapshot);
         let annotations = stored.annotations();
         let recorded = annotations.binding.and_then(|binding| binding.release);
         // If the checkpoint records no Materialize release, the server may or may not format keys

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use mz_sink_config::provenance::Overridden;
+use mz_sink_config::provenance::{CommandLine, Overridden};
 use mz_sink_config::{ComponentPlace, Config, ConfigError, Document, Violation};
 use mz_sink_http::{Binding, Secret};
 use mz_sink_message::{Message, setting};
@@ -19,6 +19,8 @@ pub(super) struct Draft<'a> {
     pub(super) base: Document,
     pub(super) path: &'a Path,
     pub(super) overrides: &'a Overrides,
+    /// The settings that only the command line has. `None` if they are about to be saved.
+    pub(super) command_line: Option<CommandLine>,
     /// The URLs that `--to` has granted.
     pub(super) targets: Vec<String>,
     /// The password from the `--to` URL, as `(variable, password)`. The configuration refers to
@@ -43,6 +45,7 @@ impl<'a> Draft<'a> {
             base: Document::load(path)?,
             path,
             overrides,
+            command_line: Some(CommandLine::Edits(overrides.keys())),
             targets: Vec::new(),
             credential: None,
         })
@@ -99,6 +102,12 @@ impl<'a> Draft<'a> {
     pub(super) fn parse(&self, document: &Document) -> Result<Config, Failure> {
         let checked = self.config(document).and_then(|mut config| {
             config.provenance.overrides = self.overridden(document);
+            if self.overrides.sink_id().is_none() {
+                config
+                    .provenance
+                    .command_line
+                    .clone_from(&self.command_line);
+            }
             check_operator_settings(&config)?;
             mz_sink_http::parse_policy(&config)?;
             for secret in &self.overrides.secrets {

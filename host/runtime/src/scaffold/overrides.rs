@@ -161,6 +161,14 @@ impl Overrides {
             .any(|assignment| assignment.key.starts_with(&key))
     }
 
+    /// Returns the key of each `--set`.
+    pub(super) fn keys(&self) -> Vec<Vec<String>> {
+        let assignments = self.assignments.iter();
+        assignments
+            .map(|assignment| assignment.key.clone())
+            .collect()
+    }
+
     /// Returns the sink id given by `--sink-id` or `--set sink_id`, which replaces the derived id.
     pub(super) fn sink_id(&self) -> Option<String> {
         let set = self

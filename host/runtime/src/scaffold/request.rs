@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Instant;
 
 use mz_sink_builtins::{Builtin, Preset};
-use mz_sink_config::provenance::Resolution;
+use mz_sink_config::provenance::{CommandLine, Resolution};
 use mz_sink_config::{ComponentPlace, Config, Document};
 use mz_sink_protocol::catalog::ObjectRef;
 use mz_sink_protocol::statements::identifier;
@@ -241,6 +241,7 @@ impl Request<'_> {
             base,
             path: self.path,
             overrides: self.overrides,
+            command_line: (!self.is_saved).then_some(CommandLine::Derived),
             credential: scaffold.preset.credential.clone(),
         })
     }
@@ -306,14 +307,6 @@ impl Request<'_> {
         {
             lines.push(
                 "note     the component declares no setting for --to, so it is only granted".into(),
-            );
-        }
-        let output = ["sink", "source.name", "source.views", "source.envelope"];
-        if self.overrides.sink_id().is_none() && output.iter().any(|key| self.overrides.sets(key)) {
-            lines.push(
-                "note     commands that differ only in --set have the same sink id and may share a \
-                 checkpoint; give each its own --sink-id"
-                    .into(),
             );
         }
         lines

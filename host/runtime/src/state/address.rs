@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
 /// The settings, besides URLs, that conventionally say where a sink stores its checkpoint.
-const LOCATION_SETTINGS: [&str; 9] = [
+pub(super) const LOCATION_SETTINGS: [&str; 9] = [
     "bucket",
     "connection",
     "database",
@@ -27,7 +27,7 @@ const LOCATION_SETTINGS: [&str; 9] = [
 
 /// The conventional names of the settings that say where an event sink sends its events. Each
 /// setting holds a destination, or a table of destinations.
-const RECEIVER_SETTINGS: [&str; 13] = [
+pub(super) const RECEIVER_SETTINGS: [&str; 13] = [
     "address", "channel", "endpoint", "exchange", "path", "port", "queue", "room", "stream",
     "streams", "subject", "table", "topic",
 ];
@@ -180,6 +180,19 @@ pub(super) fn of_location(config: &Config) -> LocationDigest {
     let (settings, port) = (strings("", &config.sink, |_| true), &config.sink["port"]);
     let (addresses, secrets) = (config.target_addresses(), secret_servers(config));
     typed_digest(&json!([addresses, secrets, settings, port]).to_string())
+}
+
+/// Like [`of_location`], but without the query of any URL.
+pub(super) fn of_base_location(config: &Config) -> LocationDigest {
+    let mut settings = strings("", &config.sink, |_| true);
+    for setting in &mut settings {
+        if let Some((base, _)) = setting.split_once('?')
+            && base.contains("://")
+        {
+            *setting = base.trim_end_matches('/').into();
+        }
+    }
+    typed_digest(&json!([config.target_addresses(), secret_servers(config), settings]).to_string())
 }
 
 /// Returns a digest of where an event sink sends its events, or `None` if no setting identifies

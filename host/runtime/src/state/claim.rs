@@ -62,6 +62,7 @@ impl State {
             claim: Claim {
                 owner: decision.owner,
                 binding: decision.binding,
+                routing: selected.facts.routing(),
                 needs_snapshot: decision.superseded_by().is_some(),
             },
             replaces_component: matches!(decision.conflicts[..], [Conflict::Component(_), ..]),
@@ -96,7 +97,18 @@ impl State {
             }
             .into(),
             Some(Conflict::Ledger) => SessionError::ForeignState(self.location_of(selected)),
-            Some(Conflict::Receiver) => SessionError::ReceiverOverridden(facts.sink.id.clone()),
+            Some(Conflict::Receiver) => SessionError::CommandLineChanged {
+                sink_id: facts.sink.id.clone(),
+                change: "overrides its receiver".into(),
+            },
+            Some(Conflict::CommandLine(change)) => SessionError::CommandLineChanged {
+                sink_id: facts.sink.id.clone(),
+                change: one_line(change),
+            },
+            Some(Conflict::UrlQuery(earlier)) => SessionError::UrlQueryChanged {
+                sink_id: facts.sink.id.clone(),
+                earlier_flags: one_line(&Home::without_records(&self.config).flags_of(earlier)),
+            },
             Some(Conflict::Inputs) => {
                 let names = facts.origin.inputs.iter().map(|input| input.join("."));
                 CatalogError::OtherInputs(Vec::from_iter(names).join(", ")).into()
@@ -180,6 +192,7 @@ impl State {
             address: Some(sink.address),
             target: Some(sink.target),
             location: earlier.location,
+            base_location: Some(sink.base_location),
             environment: selected.facts.origin.environment.clone(),
             server: Some(sink.server),
             credentials: sink.credentials,

@@ -12,6 +12,7 @@
 //! - If the checkpoint has not been read, the sink is presumed to be the last one that ran with
 //!   this configuration.
 
+mod command_line;
 mod partitions;
 #[cfg(test)]
 mod tests;
@@ -43,9 +44,14 @@ pub(super) enum Conflict {
     Component(Option<String>),
     /// `ledger.store` holds another sink's ledger.
     Ledger,
-    /// A command-line flag redirects the events to a receiver other than the one recorded in the
-    /// checkpoint.
+    /// A command-line flag redirects the events of a configuration file to a receiver other than
+    /// the one recorded in the checkpoint.
     Receiver,
+    /// The flags select other rows or another destination than the checkpoint records. Holds a
+    /// description of the difference.
+    CommandLine(String),
+    /// The sink is new only because the query of its URL differs from that of the recorded sink.
+    UrlQuery(Box<Record>),
     /// The query text is unchanged, but the names in it resolve to different objects.
     Inputs,
     /// Another sink has written to the target since this leased sink last ran. Holds the other
@@ -58,7 +64,10 @@ impl Conflict {
         match self {
             Self::Ledger => true,
             Self::Receiver => intent != Intent::Read,
-            Self::Component(_) | Self::Inputs => !matches!(intent, Intent::Read | Intent::Steer),
+            Self::UrlQuery(_) => intent == Intent::Run,
+            Self::Component(_) | Self::Inputs | Self::CommandLine(_) => {
+                !matches!(intent, Intent::Read | Intent::Steer)
+            }
             // Only a repair is forbidden. A superseded worker may run, because it takes a new
             // snapshot.
             Self::Superseded(_) => intent == Intent::Repair,
@@ -158,16 +167,23 @@ pub(super) fn decide(facts: &Facts) -> Decision {
         .filter(|_| record.location != Some(sink.location));
     let successor = (record.superseded_by.as_ref()).or(unordered.map(|writer| &writer.sink_id));
 
+    let overrides_receiver = facts.overrides_receiver(recorded.receiver, &record);
+    let change = facts.command_line_change(has_new_receiver || overrides_receiver);
+    // A file's receiver stays the sink's own, so even `resnapshot` may not replace it by a flag's.
+    let diverts_file = overrides_receiver && !facts.is_derived();
     let conflicts = [
         former.map(Conflict::Component),
         (has_foreign_ledger && sink.keeps_ledger).then_some(Conflict::Ledger),
-        (facts.overrides_receiver(recorded.receiver, &record)).then_some(Conflict::Receiver),
+        diverts_file.then_some(Conflict::Receiver),
+        change.map(Conflict::CommandLine),
+        (facts.predecessor.clone()).map(|record| Conflict::UrlQuery(record.into())),
         has_other_inputs.then_some(Conflict::Inputs),
         (successor.filter(|_| sink.is_leased).cloned()).map(Conflict::Superseded),
     ];
     Decision {
         conflicts: conflicts.into_iter().flatten().collect(),
         has_new_receiver: has_new_receiver
+            && !facts.only_adds_views()
             && claimed.is_some_and(|claimed| !claimed.awaits_snapshot),
         verdict,
         owner,

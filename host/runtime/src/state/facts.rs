@@ -4,7 +4,7 @@
 use std::path::PathBuf;
 
 use mz_sink_checkpoints::ledger::FileLedger;
-use mz_sink_config::provenance::Overridden;
+use mz_sink_config::provenance::{CommandLine, Overridden};
 use mz_sink_config::{Config, LedgerStore};
 use mz_sink_driver::CheckpointStore as _;
 use mz_sink_driver::ledger::{LedgerStore as _, StoreError};
@@ -22,6 +22,7 @@ use super::address::{self, absolute};
 use super::home::Home;
 use super::named::Partition;
 use super::record::{self, Record};
+use super::routing::Routes;
 use crate::dead_letters::ownership;
 use crate::failure::unreachable_store;
 use crate::{checkpoints, random_seed};
@@ -52,6 +53,12 @@ pub(super) struct Configured {
     pub(super) receiver: Option<ReceiverDigest>,
     pub(super) query: Option<QueryDigest>,
     pub(super) overrides: Option<Overridden>,
+    pub(super) command_line: Option<CommandLine>,
+    /// Empty until the component is loaded.
+    pub(super) routes: Routes,
+    pub(super) objects: Vec<String>,
+    /// Like `location`, but without the queries of URLs.
+    pub(super) base_location: LocationDigest,
     /// A random identity, which the sink gets if it turns out to be new.
     pub(super) fresh_identity: Hex<16>,
 }
@@ -86,6 +93,12 @@ impl Configured {
             receiver: address::of_receiver(config),
             query,
             overrides: config.provenance.overrides,
+            command_line: config.provenance.command_line.clone(),
+            routes: Routes::default(),
+            objects: (config.source.views().into_iter())
+                .map(|view| view.object)
+                .collect(),
+            base_location: address::of_base_location(config),
             fresh_identity: Hex(
                 (u128::from(random_seed()) << 64 | u128::from(random_seed())).to_be_bytes(),
             ),
@@ -150,6 +163,9 @@ pub(super) struct Facts {
     pub(super) named_dead_letters: Option<NamedDeadLetters>,
     /// The records of the other sink ids that belong to the same user or tenant.
     pub(super) neighbors: Vec<Record>,
+    /// The neighbor that this command probably means, although another query in its URL has
+    /// derived a new sink id.
+    pub(super) predecessor: Option<Record>,
 }
 
 impl Facts {
@@ -179,6 +195,7 @@ impl Facts {
                 has_unclaimed: false,
             }),
             neighbors: Vec::new(),
+            predecessor: None,
         }
     }
 
@@ -265,6 +282,12 @@ impl Facts {
             self.neighbors = home.neighbors();
         }
         self.checkpoint = claimed.map_or(Stored::Missing, Stored::Found);
+        let similar = self
+            .same_but_for_url_query()
+            .filter(|other| other.may_have_committed());
+        self.predecessor = similar
+            .max_by_key(|other| record::modified(&other.path))
+            .cloned();
         Ok(())
     }
 }

@@ -202,6 +202,21 @@ impl<'a> Home<'a> {
         Some(self.checkpoint_file()?.with_added_extension("ledger"))
     }
 
+    /// Returns the flags with which this command would continue the sink of `record`.
+    pub(super) fn flags_of(&self, record: &Record) -> String {
+        let flags = format!("--sink-id {}", shell_word(&record.sink_id));
+        // With `--sink-id`, the checkpoint is a file of that name in the working directory.
+        let derived = absolute(format!("{}.checkpoint", record.sink_id).as_ref());
+        let is_same_store = record.checkpoint == address::checkpoint_store(self.config);
+        match &record.checkpoint {
+            Some(store) if !is_same_store && record.checkpoint_file() != Some(&derived) => {
+                let store = shell_word(&format!("checkpoint.store={store}"));
+                format!("{flags} --set {store}")
+            }
+            _ => flags,
+        }
+    }
+
     /// Returns a hint for the missing-checkpoint error. It says where this sink or a similar one
     /// kept its checkpoint earlier, and how to continue from there. `own` describes this sink, and
     /// `found` is the record selected for it.

@@ -22,6 +22,7 @@ mod holder;
 mod home;
 mod named;
 pub(crate) mod record;
+mod routing;
 mod selection;
 mod verification;
 
@@ -47,6 +48,7 @@ use crate::failure::Failure;
 use crate::{checkpoints, load};
 use decision::Verdict;
 use home::Home;
+use routing::Routes;
 use selection::{Location, Selection, as_configured};
 
 /// The maximum length of a component's name in a checkpoint.
@@ -139,6 +141,14 @@ pub(crate) fn resolutions(config: &Config) -> Vec<Resolution> {
     records.flat_map(|record| record.names).collect()
 }
 
+/// Returns the names of the views that the sink had at its last start on this machine. Does
+/// blocking I/O.
+pub fn recorded_views(config: &Config) -> Vec<String> {
+    let latest = Home::read(config).records.into_iter().next();
+    let views = latest.into_iter().flat_map(|record| record.views);
+    views.map(|view| view.name).collect()
+}
+
 /// Returns the path of the file that a `run --once` of this sink locks.
 pub(crate) fn once_file(config: &Config) -> PathBuf {
     let home = Home::without_records(config);
@@ -193,6 +203,8 @@ impl State {
         sink.numbers = Some(spec.settings().schema.settings.numbers_digest());
         sink.is_leased = checkpoints::is_leased(inspection);
         sink.keeps_ledger = spec.keeps_ledger();
+        let schema = serde_json::from_str(&inspection.config_schema).unwrap_or_default();
+        sink.routes = Routes::new(&config, &schema, sink.sends_events, sink.is_leased);
         Ok(Self {
             ledger_keys: Arc::new(Mutex::new(LedgerKeys {
                 own: config.sink_id.clone(),

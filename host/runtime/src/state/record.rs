@@ -38,6 +38,8 @@ pub(super) struct Record {
     pub(super) target: Option<TargetDigest>,
     /// The digest of the target, set once this sink is known to be the last one that wrote to it.
     pub(super) location: Option<LocationDigest>,
+    /// The digest of the target without the queries of its URLs, which may hold a token.
+    pub(super) base_location: Option<LocationDigest>,
     pub(super) environment: Option<String>,
     pub(super) server: Option<ServerDigest>,
     pub(super) credentials: Option<Hex<2>>,
@@ -134,6 +136,11 @@ impl Record {
         let stored = text.as_deref().and_then(|text| text.lines().nth(1));
         let found = stored.and_then(|stored| Checkpoint::parse(stored, &self.sink_id).ok());
         found.is_some_and(|checkpoint| checkpoint.frontier.is_none())
+    }
+
+    /// Returns whether the sink may have a checkpoint with a committed frontier.
+    pub(super) fn may_have_committed(&self) -> bool {
+        self.checkpoint_file().is_none_or(Path::exists) && !self.has_never_committed()
     }
 
     pub(super) fn files(&self) -> impl Iterator<Item = &PathBuf> {

@@ -6,7 +6,7 @@ use std::error::Error;
 use std::time::Duration;
 
 use mz_sink_config::{Config, SourceView};
-use mz_sink_protocol::catalog::{ObjectRef, split_name};
+use mz_sink_protocol::catalog::ObjectRef;
 use mz_sink_protocol::typed;
 use mz_sink_runtime::check;
 use mz_sink_runtime::deployment::{Deployment, LoadedComponent, schema_policy};
@@ -118,15 +118,10 @@ async fn effect_of_query(
 }
 
 fn views(config: &Config) -> BTreeMap<String, SourceView> {
-    let name = |view: &SourceView| {
-        view.name
-            .clone()
-            .or_else(|| split_name(&view.object)?.pop())
-    };
     config
         .source
         .views()
         .into_iter()
-        .filter_map(|view| Some((name(&view)?, view)))
+        .filter_map(|view| Some((view.name_in_sink()?, view)))
         .collect()
 }

@@ -191,8 +191,7 @@ impl Sink {
         let key = traits.is_keyed.then(|| format!("key = ['{KEY}']"));
         let setting = match key {
             None => "source.envelope = 'diff'",
-            // The watch is a default of this version.
-            Some(_) if self.watches_key => "version = 2",
+            Some(_) if self.watches_key => "source.key_check = 'watch'",
             Some(_) => "source.key_check = 'trust'",
         };
         lines.push(setting.into());

@@ -68,7 +68,11 @@ impl Writer {
         self.epoch = found.as_ref().map_or(1, |found| found.epoch + 1);
         // If another sink has written to the target, treat its rows as generation 1, so that the
         // first snapshot replaces them.
-        let inherited = u64::from(self.claim.is_some_and(|claim| claim.needs_snapshot));
+        let inherited = u64::from(
+            self.claim
+                .as_ref()
+                .is_some_and(|claim| claim.needs_snapshot),
+        );
         self.generation = found.as_ref().map_or(inherited, |found| found.generation);
         let annotations = found.as_ref().map(Checkpoint::annotations);
         self.annotations = annotations.unwrap_or_default();
@@ -82,9 +86,10 @@ impl Writer {
         let policy = &self.spec.settings.schema;
         self.annotations.target =
             other_rows::claim(policy, &self.identities, earlier_target, continues);
-        if let Some(claim) = self.claim {
+        if let Some(claim) = &self.claim {
             self.annotations.owner = Some(claim.owner);
             self.annotations.binding = Some(claim.binding);
+            self.annotations.routing.clone_from(&claim.routing);
         }
         let has_spellings = |view: &View| spelling::is_in_identity(view, self.config.envelope);
         if self.tracks_release() && release.is_some() && self.views.iter().any(has_spellings) {

@@ -68,6 +68,7 @@ impl SinkState for State {
             claim: Claim {
                 owner,
                 binding: Binding::default(),
+                routing: None,
                 needs_snapshot: false,
             },
             replaces_component: false,

@@ -1,6 +1,6 @@
 #![allow(clippy::unwrap_used)]
 
-use mz_sink_config::provenance::Overridden;
+use mz_sink_config::provenance::{CommandLine, Overridden};
 use mz_sink_protocol::ledger::Manifest;
 use mz_sink_protocol::owner::{Hex, Origin};
 use mz_sink_protocol::types::View;
@@ -8,6 +8,7 @@ use mz_sink_protocol::types::View;
 use super::*;
 use crate::state::facts::{Configured, NamedDeadLetters};
 use crate::state::named::Partition;
+use crate::state::routing::Routes;
 
 const HERE: [u8; 8] = [1; 8];
 const OTHER: [u8; 8] = [2; 8];
@@ -42,6 +43,10 @@ fn production() -> Facts {
             receiver: Some(Hex(HERE)),
             query: Some(Hex(HERE)),
             overrides: None,
+            command_line: None,
+            routes: Routes::default(),
+            objects: Vec::new(),
+            base_location: Hex(HERE),
             fresh_identity: Hex([2; 16]),
         },
         origin: Origin {
@@ -76,6 +81,7 @@ fn production() -> Facts {
         default_stamp: None,
         named_dead_letters: None,
         neighbors: Vec::new(),
+        predecessor: None,
     };
     let mut ledger = Manifest::new(0);
     ledger.stamp = Some(facts.stamp(OWNER));
@@ -99,6 +105,9 @@ fn claim(facts: &mut Facts) {
         environment: facts.origin.environment.clone(),
         component: facts.sink.component.clone(),
         binding: Some(decision.binding),
+        routing: None,
+        views: facts.views.clone(),
+        has_committed: true,
         tag: Some("tag".into()),
         awaits_snapshot: false,
     });
@@ -231,6 +240,10 @@ fn by_flag(facts: &mut Facts) {
 
 fn with_sink_id(facts: &mut Facts) {
     facts.sink.overrides.as_mut().unwrap().has_sink_id = true;
+}
+
+fn derived(facts: &mut Facts) {
+    facts.sink.command_line = Some(CommandLine::Derived);
 }
 
 fn third_receiver(facts: &mut Facts) {
@@ -386,6 +399,17 @@ fn every_start_has_one_outcome() {
         ("an edited receiver", &[events, edited_receiver], REDIRECTED),
         ("a flag that was always given", &[edited_receiver, by_flag, events], SAME),
         ("a change of that flag", &[edited_receiver, by_flag, events, third_receiver], REDIRECTED),
+        (
+            "another query after an upgrade",
+            &[derived, edited_query],
+            r#"Continues first first, CommandLine("changes source.query")"#,
+        ),
+        (
+            "a dropped view after an upgrade",
+            &[derived, other_view],
+            r#"Continues first first, CommandLine("drops the view \"t\"")"#,
+        ),
+        ("the same command after an upgrade", &[events, derived], SAME),
         ("a flag for a keyed sink", &[edited_receiver, by_flag], SAME),
 
         ("another id", &[other_writer, marked], OTHER_WRITER),
@@ -429,6 +453,11 @@ fn a_conflict_allows_the_commands_that_inspect_or_resolve_it() {
         (Conflict::Ledger, &[]),
         (Conflict::Receiver, &[Read]),
         (Conflict::Inputs, &[Read, Steer]),
+        (Conflict::CommandLine(String::new()), &[Read, Steer]),
+        (
+            Conflict::UrlQuery(Box::default()),
+            &[Read, Repair, Steer, Remove],
+        ),
         (
             Conflict::Superseded("s".into()),
             &[Read, Run, Steer, Remove],

@@ -113,7 +113,7 @@ async fn a_killed_component_continues_after_a_rebuild_from_the_file_of_init() {
     let sink = format!("{sink} --set sink.store=1");
     let mut host = shell.start(&format!("run {sink}"));
     shell.await_commit(&sink, &mut host).await;
-    assert!(host.kill_9().unwrap().output.contains("its own --sink-id"));
+    host.kill_9().unwrap();
     // A custom section changes the digest.
     let file = shell.directory.path().join("sink.wasm");
     fs::write(

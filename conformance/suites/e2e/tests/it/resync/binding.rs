@@ -25,7 +25,7 @@ impl Site {
         sink(self).replace("public.orders", "orders")
     }
 
-    async fn epoch(&self, sink: &str) -> String {
+    pub(super) async fn epoch(&self, sink: &str) -> String {
         let shown = self.command(&format!("checkpoint show {sink}"), 0).await;
         shown
             .lines()

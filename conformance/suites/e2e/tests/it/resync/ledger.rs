@@ -2,8 +2,6 @@
 
 use std::fs;
 
-use e2e::PATIENCE;
-
 use super::{GAP, ORDERS, Site};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -114,15 +112,7 @@ async fn a_sink_that_has_lost_its_checkpoint_refuses_to_start_afresh() {
     site.refuses(&format!("retire --yes {moved}"), "foreign-state")
         .await;
 
-    // A rotated token makes another sink id, which may be intended.
     site.directory = first;
-    let mut host = site.start(&format!("{run}?token=2"));
-    host.until_logged("A similar sink").await;
-    assert!(host.output().contains(&checkpoint));
-    assert!(host.output().contains("pass --sink-id "));
-    host.terminate().unwrap();
-    host.end(PATIENCE).await.unwrap();
-
     site.init(&site.webhook(), "").await;
     let output = site.command("run --once --sink-id second", 0).await;
     assert_eq!(output.matches("A similar sink").count(), 1, "{output}");

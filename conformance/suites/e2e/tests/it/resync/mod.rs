@@ -4,8 +4,10 @@
 mod binding;
 mod buckets;
 mod columns;
+mod command_line;
 mod dead_letters;
 mod declared_columns;
+mod defaults;
 mod diff_events;
 mod duplicates;
 mod embedded;

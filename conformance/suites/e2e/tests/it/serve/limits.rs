@@ -33,7 +33,6 @@ async fn a_copied_tenant_file_gives_no_access_and_fails_the_plan() {
 async fn sinks_run_in_a_small_address_space_and_their_key_watches_are_reported() {
     let directory = Directory::new(1).await.unwrap();
     directory.add_tenant("acme", "sessions = 2").unwrap();
-    directory.describe(0, "version = 2").unwrap();
     let (program, root) = (e2e::program().unwrap(), directory.path(""));
     let start = |command: &str| {
         let script = format!(
