@@ -330,7 +330,7 @@ impl Bench<'_> {
     fn other_config(&self, source: &str, grants: &[&str], settings: &str) -> String {
         let grants = json!([grants, &[&*self.service.url]].concat());
         format!(
-            "sink_id = 'bench'\nmaterialize.url = '{source}'\nsource = {{ object = 'bench', key = 'id' }}\n\
+            "sink_id = 'bench'\nmaterialize.url = '{source}'\nsource = {{ object = 'bench', key = 'id', key_check = 'trust' }}\n\
              grants.http = {grants}\n{settings}{}",
             transform(&self.service.url)
         )

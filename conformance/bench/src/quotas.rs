@@ -255,7 +255,7 @@ impl Arguments {
         let folder = tempfile::tempdir()?;
         let (file, log) = (folder.path().join("bench.toml"), folder.path().join("log"));
         let config = format!(
-            "sink_id = 'bench'\nmaterialize.url = '{}'\nsource = {{ object = 'bench', key = 'id' }}\ngrants.http = {}\n{settings}",
+            "sink_id = 'bench'\nmaterialize.url = '{}'\nsource = {{ object = 'bench', key = 'id', key_check = 'trust' }}\ngrants.http = {}\n{settings}",
             materialize.url(),
             json!(grants),
         );

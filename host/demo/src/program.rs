@@ -24,10 +24,11 @@ impl Program<'_> {
     /// Writes the configuration that its commands read.
     pub fn configure(&self, object: &str, key: &str, target: &str) -> Result<()> {
         let (object, key, target) = (json!(object), json!([key]), json!(target));
+        // The recording has unique keys, and its simulator cannot run the query of a key watch.
         let text = format!(
             "sink_id = 'demo'\n\
              component.file = 'turbopuffer'\n\
-             source = {{ object = {object}, key = {key} }}\n\
+             source = {{ object = {object}, key = {key}, key_check = 'trust' }}\n\
              commit.idle_interval = '200ms'\n\
              grants.http = [{target}]\n\
              secrets.turbopuffer_api_key = {{ env = 'TURBOPUFFER_API_KEY', hosts = [{target}] }}\n\

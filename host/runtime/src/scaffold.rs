@@ -10,6 +10,7 @@
 
 mod assignment;
 mod catalog;
+mod changed_sink;
 mod declaration;
 mod draft;
 mod earlier_keys;

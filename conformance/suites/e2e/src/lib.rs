@@ -45,6 +45,7 @@ pub use proof::differences;
 pub use random::Random;
 pub use redis::Redis;
 pub use refusal::{CANARY, refused, small_world};
+pub use resumes::subscribes_to_rows;
 pub use search::Search;
 pub use target::{Committed, Target};
 pub use test_wait::{PATIENCE, Process, Wait, until};

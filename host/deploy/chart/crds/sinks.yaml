@@ -400,7 +400,7 @@ spec:
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
               version:
-                description: "With 2, the sink by default watches an unproved key, follows schema changes and waits for a failing view. Default: 1."
+                description: Accepted for older configurations. It has no effect.
                 maximum: 2
                 minimum: 1
                 type: integer

@@ -19,8 +19,8 @@ pub(super) struct Draft<'a> {
     pub(super) base: Document,
     pub(super) path: &'a Path,
     pub(super) overrides: &'a Overrides,
-    /// The settings that only the command line has. `None` if they are about to be saved.
-    pub(super) command_line: Option<CommandLine>,
+    /// The settings that only the command line has.
+    pub(super) command_line: CommandLine,
     /// The URLs that `--to` has granted.
     pub(super) targets: Vec<String>,
     /// The password from the `--to` URL, as `(variable, password)`. The configuration refers to
@@ -45,7 +45,7 @@ impl<'a> Draft<'a> {
             base: Document::load(path)?,
             path,
             overrides,
-            command_line: Some(CommandLine::Edits(overrides.keys())),
+            command_line: CommandLine::Edits(overrides.keys()),
             targets: Vec::new(),
             credential: None,
         })
@@ -103,10 +103,7 @@ impl<'a> Draft<'a> {
         let checked = self.config(document).and_then(|mut config| {
             config.provenance.overrides = self.overridden(document);
             if self.overrides.sink_id().is_none() {
-                config
-                    .provenance
-                    .command_line
-                    .clone_from(&self.command_line);
+                config.provenance.command_line = Some(self.command_line.clone());
             }
             check_operator_settings(&config)?;
             mz_sink_http::parse_policy(&config)?;

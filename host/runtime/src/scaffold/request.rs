@@ -154,6 +154,9 @@ impl Request<'_> {
                 ));
             }
         }
+        if self.is_saved {
+            Box::pin(self.refuse_changed_sink(&configured.config)).await?;
+        }
         configured.summary = self.summary(&scaffold, &configured);
         let privileges = SourceObject::privileges_of(&sources)
             + &target_privileges(&scaffold, &configured.config);
@@ -241,7 +244,7 @@ impl Request<'_> {
             base,
             path: self.path,
             overrides: self.overrides,
-            command_line: (!self.is_saved).then_some(CommandLine::Derived),
+            command_line: CommandLine::Derived,
             credential: scaffold.preset.credential.clone(),
         })
     }

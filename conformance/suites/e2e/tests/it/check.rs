@@ -376,8 +376,11 @@ async fn what_a_checkpoint_means_for_a_run_is_told() {
         table.name
     );
     world.sql(&[&create]).await.unwrap();
+    let followed = findings(&world, &config).await;
+    has(&followed, "resume", "warning", "only the difference");
+    let stops = edited(&config, "[source]", "[source]\non_schema_change = 'stop'");
     has(
-        &findings(&world, &config).await,
+        &findings(&world, &stops).await,
         "resume",
         "error",
         "swapped or recreated",

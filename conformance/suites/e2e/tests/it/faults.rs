@@ -71,7 +71,7 @@ async fn while_loading(namespace: &str, skip: u64) {
             let statements = control.statements();
             let snapshots = statements
                 .iter()
-                .filter(|sql| sql.contains("WITH (PROGRESS)"));
+                .filter(|sql| e2e::subscribes_to_rows(sql) && sql.contains("WITH (PROGRESS)"));
             assert_eq!(snapshots.count(), 1, "{told}");
         }
     }

@@ -230,13 +230,15 @@ async fn a_snapshot_larger_than_the_memory_goes_through_the_disk() {
 }
 
 #[tokio::test]
-async fn a_key_that_several_rows_have_is_left_out_and_told() {
+async fn an_unwatched_key_that_several_rows_have_is_left_out_and_told() {
     let world = World::start().await.unwrap();
     let table = world.table(&COLUMNS).await.unwrap();
     let t = &table.name;
     let insert = format!("INSERT INTO {t} VALUES (1, 'a'), (1, 'b'), (2, 'c')");
     world.sql(&[&insert]).await.unwrap();
-    let mut host = world.host(&table).unwrap();
+    let config = world.config(&table).unwrap();
+    let unwatched = e2e::edited(&config, "[source]", "[source]\nkey_check = 'warn'");
+    let mut host = world.host_with(&unwatched).unwrap();
     let now = world.now(&table).await.unwrap();
     let committed = world.committed(now, &mut host).await.unwrap();
     let live = world

@@ -56,10 +56,10 @@ fn dead_letters(world: &World) -> Vec<Value> {
 }
 
 #[tokio::test]
-async fn another_object_under_the_name_is_followed_only_on_demand() {
+async fn a_sink_that_stops_on_changes_follows_another_object_only_on_demand() {
     let (world, control) = World::controlled().await.unwrap();
     let (table, schema) = swappable(&world, "k int, v text").await;
-    let config = world.config(&table).unwrap();
+    let config = source(&world.config(&table).unwrap(), "on_schema_change = 'stop'");
     let mut host = world.host_with(&config).unwrap();
     let before = world.caught_up(&table, &mut host).await.unwrap();
     host.kill_9().unwrap();
@@ -108,7 +108,8 @@ async fn a_worker_goes_over_to_what_was_swapped_in_when_the_old_object_is_droppe
 async fn columns_that_were_added_are_left_out_on_demand() {
     let (world, control) = World::controlled().await.unwrap();
     let (table, schema) = swappable(&world, "extra int, k int, v text").await;
-    let config = source(&world.config(&table).unwrap(), "refollow = true");
+    let settings = "refollow = true\non_schema_change = 'stop'";
+    let config = source(&world.config(&table).unwrap(), settings);
     let mut host = world.host_with(&config).unwrap();
     world.caught_up(&table, &mut host).await.unwrap();
     host.kill_9().unwrap();

@@ -10,10 +10,10 @@ use turbopuffer_sim::{Fault, FaultRule, Match};
 
 const COLUMNS: [(&str, &str); 2] = [("k", "int"), ("v", "text")];
 
-/// Every SUBSCRIBE that the simulator has received so far.
+/// Every subscription to rows that the simulator has received so far.
 fn subscriptions(control: &Control) -> Vec<String> {
     let mut statements = control.statements();
-    statements.retain(|sql| sql.contains("SUBSCRIBE"));
+    statements.retain(|sql| e2e::subscribes_to_rows(sql));
     statements
 }
 
@@ -281,10 +281,12 @@ async fn a_request_to_stop_ends_a_run_whose_log_nobody_reads() {
 }
 
 #[tokio::test]
-async fn an_object_that_is_dropped_ends_the_run_and_the_next_one_too() {
+async fn a_dropped_object_ends_every_run_of_a_sink_that_stops_on_changes() {
     let world = World::start().await.unwrap();
     let table = world.table(&COLUMNS).await.unwrap();
-    let mut host = world.host(&table).unwrap();
+    let config = world.config(&table).unwrap();
+    let config = e2e::edited(&config, "[source]", "[source]\non_schema_change = 'stop'");
+    let mut host = world.host_with(&config).unwrap();
     let before = world.caught_up(&table, &mut host).await.unwrap();
     world
         .sql(&[&format!("DROP TABLE {}", table.name)])
@@ -306,7 +308,12 @@ async fn an_object_that_is_dropped_ends_the_run_and_the_next_one_too() {
     );
     let insert = format!("INSERT INTO {} VALUES (1, 'other')", table.name);
     world.sql(&[&create, &insert]).await.unwrap();
-    let ended = world.host(&table).unwrap().end(PATIENCE).await.unwrap();
+    let ended = world
+        .host_with(&config)
+        .unwrap()
+        .end(PATIENCE)
+        .await
+        .unwrap();
     ended.assert(
         1,
         &[

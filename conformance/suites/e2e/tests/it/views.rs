@@ -10,10 +10,10 @@ use materialize_sim::Control;
 
 const COLUMNS: [(&str, &str); 2] = [("k", "int"), ("v", "text")];
 
-/// Every SUBSCRIBE that the simulator has received so far.
+/// Every subscription to rows that the simulator has received so far.
 fn subscriptions(control: &Control) -> Vec<String> {
     let mut statements = control.statements();
-    statements.retain(|sql| sql.contains("SUBSCRIBE"));
+    statements.retain(|sql| e2e::subscribes_to_rows(sql));
     statements
 }
 

@@ -53,7 +53,8 @@ impl Facts {
     }
 
     fn adds_views(&self, claimed: &Claimed) -> bool {
-        self.views.iter().any(|view| !claimed.views.contains(view))
+        let mut views = self.sink.routes.current.views.keys();
+        views.any(|view| !claimed.views.contains(view))
     }
 
     /// Returns whether the sink has new views, and routes all others as before.
@@ -92,15 +93,14 @@ impl Facts {
     }
 
     fn dropped_views<'a>(&self, claimed: &'a Claimed) -> Vec<&'a str> {
-        let is_dropped = |view: &&String| match &claimed.routing {
-            // `resnapshot` removes a view from the routing before a worker has deleted its rows.
-            Some(recorded) => {
-                recorded.views.contains_key(*view)
-                    && !self.sink.routes.current.views.contains_key(*view)
-            }
-            None => !self.views.is_empty() && !self.views.contains(view),
+        // `resnapshot` removes a view from the routing before a worker has deleted its rows.
+        let is_routed = |view: &&String| {
+            let recorded = claimed.routing.as_ref();
+            recorded.is_none_or(|recorded| recorded.views.contains_key(*view))
         };
-        let dropped = claimed.views.iter().filter(is_dropped);
+        let current = &self.sink.routes.current.views;
+        let routed = claimed.views.iter().filter(is_routed);
+        let dropped = routed.filter(|view| !current.contains_key(*view));
         dropped.map(String::as_str).collect()
     }
 

@@ -244,6 +244,8 @@ fn with_sink_id(facts: &mut Facts) {
 
 fn derived(facts: &mut Facts) {
     facts.sink.command_line = Some(CommandLine::Derived);
+    let views = facts.views.iter().map(|view| (view.clone(), [].into()));
+    facts.sink.routes.current.views = views.collect();
 }
 
 fn third_receiver(facts: &mut Facts) {
@@ -406,7 +408,7 @@ fn every_start_has_one_outcome() {
         ),
         (
             "a dropped view after an upgrade",
-            &[derived, other_view],
+            &[other_view, derived],
             r#"Continues first first, CommandLine("drops the view \"t\"")"#,
         ),
         ("the same command after an upgrade", &[events, derived], SAME),

@@ -123,7 +123,9 @@ async fn what_is_still_wrong_stays_until_it_is_given_up() {
     let world = World::start().await.unwrap();
     let table = world.table(&COLUMNS).await.unwrap();
     let t = &table.name;
+    // A key watch would close the dead letter of a duplicate without a replay.
     let config = world.config(&table).unwrap();
+    let config = e2e::edited(&config, "[source]", "[source]\nkey_check = 'warn'");
     let mut host = world.host_with(&config).unwrap();
     let insert = format!("INSERT INTO {t} VALUES (1,'one'), (1,'other'), (NULL,'no key'), (2,'b')");
     world.sql(&[&insert]).await.unwrap();

@@ -85,7 +85,7 @@ async fn killed_between_any_two_requests_the_next_worker_goes_on(component: &str
         let mut subscriptions = statements
             .iter()
             .rev()
-            .filter(|sql| sql.contains("SUBSCRIBE"));
+            .filter(|sql| e2e::subscribes_to_rows(sql));
         // A kill can leave the ledger invalid. Its rebuild reads a snapshot that the sink does not get.
         let (output, last) = (host.output(), subscriptions.next().unwrap());
         let rebuilds =

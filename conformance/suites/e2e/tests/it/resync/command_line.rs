@@ -28,11 +28,8 @@ impl Site {
 
     /// Runs a command that must stop, and returns the flags with which it would change the sink.
     async fn stopped(&self, flags: &str, cause: &str) -> String {
-        let output = self.command(&format!("run --once {flags}"), 3).await;
-        assert!(
-            output.contains(CHANGED) && output.contains(cause),
-            "{output}"
-        );
+        let output = self.refuses(&format!("run --once {flags}"), CHANGED).await;
+        assert!(output.contains(cause), "{output}");
         advised_flags(&output)
     }
 
@@ -118,6 +115,8 @@ async fn another_query_deletes_no_rows_of_the_first() {
     site.once(&first).await;
     site.new_events();
     let own_id = site.stopped(&second, "changes source.query").await;
+    site.refuses(&format!("init {second}"), CHANGED).await;
+    assert!(!site.directory.join("mz-wasm-sink.toml").exists());
     site.once(&first).await;
     assert_eq!(site.new_events(), []);
 
@@ -149,7 +148,8 @@ async fn a_rotated_token_continues_its_sink_from_any_directory() {
         [0, 1, 2].map(|token| format!("{}?token=canary{token}", site.webhook()));
     // A sink that has delivered nothing is no reason to stop.
     site.receiver.refuse(|_| Some(401));
-    site.refuses(&format!("run --once {wrong}"), "401").await;
+    site.refuses(&format!("run --once {wrong}"), "sink-permanent")
+        .await;
     site.receiver.refuse(|_| None);
     site.once(&old).await;
     site.new_events();
@@ -157,6 +157,7 @@ async fn a_rotated_token_continues_its_sink_from_any_directory() {
 
     let flags = site.stopped(&new, "query of its URL").await;
     assert!(!flags.contains("checkpoint.store"), "{flags}");
+    site.refuses(&format!("init {new}"), CHANGED).await;
     site.directory = site.world.file("elsewhere");
     fs::create_dir(&site.directory).unwrap();
     let flags = site.stopped(&new, "query of its URL").await;

@@ -6,6 +6,7 @@ use serde_json::Value;
 use super::dead_letters::terminate;
 use super::{FAST, ORDERS, Site};
 
+const UNWATCHED: &str = "source.key_check = 'warn'";
 pub(super) const PAIRED: &str = "sink.event_format = 'before-after'";
 
 impl Site {
@@ -69,7 +70,7 @@ impl Site {
 /// Each step lists its plain events, those with previous rows, and the number of dead letters of
 /// each. A sink with previous rows has one for each duplicated key, besides those of its withheld rows.
 async fn duplicates_come_and_go(site: Site, settings: &str) {
-    site.configure_webhook(&["version = 2", settings]);
+    site.configure_webhook(&[settings]);
     let expect = async |host: &mut Host, plain: &str, paired: &str, letters: [usize; 2]| {
         let (events, letters) = if settings.contains(PAIRED) {
             (paired, letters[1])
@@ -156,40 +157,33 @@ async fn streamed_snapshots_and_a_dead_letter_table_handle_duplicates_too() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long-running"]
-async fn a_sink_resumes_in_version_2_and_a_replay_sends_the_withheld_row() {
-    for (settings, in_version_1, letters, update) in [
-        ("", "1:>deleted 1:>new", 0, "2:>z"),
-        ("source.key_check = 'watch'", "1:>deleted 1:>new", 1, "2:>z"),
-        (PAIRED, "1:>new 1:a>deleted", 0, "2:b>z"),
+async fn a_sink_gains_a_key_watch_and_a_replay_sends_the_withheld_row() {
+    for (settings, unwatched, update) in [
+        ("", "1:>deleted 1:>new", "2:>z"),
+        (PAIRED, "1:>new 1:a>deleted", "2:b>z"),
     ] {
         let site = Site::with_stock_flags(false).await;
         site.recreate("WITH (RETAIN HISTORY FOR '1h') AS SELECT k, v FROM data.blue")
             .await;
-        site.configure_webhook(&[settings]);
+        site.configure_webhook(&[UNWATCHED, settings]);
         let mut host = site.start("run");
         site.outcome(&mut host).await;
         site.insert_rows("(1, 'new')").await;
         site.delete_rows("v = 'a'").await;
-        assert_eq!(
-            site.outcome(&mut host).await,
-            (in_version_1.into(), letters)
-        );
+        assert_eq!(site.outcome(&mut host).await, (unwatched.into(), 0));
         terminate(host).await;
 
-        site.configure_webhook(&["version = 2", settings]);
+        site.configure_webhook(&[settings]);
         site.insert_rows("(2, 'z')").await;
         let mut host = site.start("run");
         // With previous rows, the key has a dead letter too, which waits until the key is unique.
         let of_key = usize::from(settings == PAIRED);
-        assert_eq!(
-            site.outcome(&mut host).await,
-            (String::new(), letters + of_key + 1)
-        );
+        assert_eq!(site.outcome(&mut host).await, (String::new(), of_key + 1));
         host.kill_9().unwrap();
         let output = site.command("dlq replay --all --yes", of_key as i32).await;
         let kept = output.matches("1 dead letter kept: several rows").count();
         assert_eq!(kept, of_key, "{output}");
-        assert_eq!(site.receiver.take_received().len(), letters + 1);
+        assert_eq!(site.receiver.take_received().len(), 1);
 
         site.delete_rows("v = 'b'").await;
         let mut host = site.start("run");
@@ -199,13 +193,13 @@ async fn a_sink_resumes_in_version_2_and_a_replay_sends_the_withheld_row() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long-running"]
-async fn a_resync_does_not_retract_the_second_row_that_version_1_has_sent() {
+async fn a_resync_does_not_retract_the_second_row_that_was_sent_without_a_watch() {
     let site = Site::new().await;
-    site.configure_webhook(&[PAIRED]);
+    site.configure_webhook(&[UNWATCHED, PAIRED]);
     site.insert_rows("(1, 'new'), (2, 'b'), (3, 'x')").await;
     site.run_once().await;
     drop(site.receiver.take_received());
-    site.configure_webhook(&["version = 2", PAIRED]);
+    site.configure_webhook(&[PAIRED]);
     site.delete_rows("v = 'c'").await;
     // The second resync withholds the row `new`, which the ledger no longer shows at the receiver.
     for (events, letters) in [("1:new>a 3:c>x", 2), ("", 3)] {

@@ -36,7 +36,8 @@ enum Action {
 }
 
 const FOLLOW: &str = "source.on_schema_change = 'follow'";
-const NO_FOLLOW: Action = Edit(FOLLOW, "");
+const STOP: &str = "source.on_schema_change = 'stop'";
+const NO_FOLLOW: Action = Edit(FOLLOW, STOP);
 const SAME: Action = Swap(COLUMNS, "(3, 'c', 1)");
 const WIDER: Action = Swap("k int, n bigint, w text", "(2, 5000000000, 'w')");
 const INSERT: Action = Source("INSERT INTO blue.t VALUES (3, 'a', -1)");
@@ -49,7 +50,7 @@ const DELETE_DOCUMENT: Action = Http("POST", "/checkpoints", r#"{"deletes": ["e2
 #[rustfmt::skip]
 const HOST: &[&[Action]] = &[
     &[NO_FOLLOW, WIDER, Stops("schema-mismatch", r#"is now "n" bigint, "w" text"#), AdvisedCommand],
-    &[NO_FOLLOW, WIDER, Stops("schema-mismatch", "on_schema_change"), Set(FOLLOW)],
+    &[NO_FOLLOW, WIDER, Stops("schema-mismatch", "on_schema_change"), Edit(STOP, FOLLOW)],
     &[Swap("k smallint, v int", "(2, 1)"), Stops("schema-mismatch", "--view t"), AdvisedCommand],
     &[Edit("['k']", "['v']"), Stops("configuration-changed", "source.key"), AdvisedCommand],
     &[Swap("j text, n int", "('x', 1)"), Edit("['k']", "['j']"), Stops("configuration-changed", "key"), AdvisedCommand],

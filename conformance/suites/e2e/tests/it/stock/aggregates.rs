@@ -97,7 +97,6 @@ async fn a_constant_key_that_is_not_proved_is_watched() {
     ]);
     let mut host = s.run("t", "(1,a,1)").await;
     s.sql("INSERT INTO $a.t VALUES (2, 'b')").await;
-    s.delivered(&mut host, "t", "").await;
     s.sql("DELETE FROM $a.t WHERE id = 1").await;
     s.delivered(&mut host, "t", "(2,b,1)").await;
 }

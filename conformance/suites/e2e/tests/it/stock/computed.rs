@@ -5,7 +5,7 @@ use e2e::Host;
 use super::relay::Outage;
 use super::scenario::{QUICK, ROWS, Scenario, exits, outlast_retention, stop};
 
-const FOLLOW: &str = "source.on_schema_change = 'follow'";
+const STOP: &str = "source.on_schema_change = 'stop'";
 
 /// Materialize proves its key.
 const LATEST: &str = "SELECT id, max(v) AS v FROM $a.t GROUP BY id";
@@ -74,7 +74,7 @@ async fn an_indexed_view_resumes_and_a_new_definition_is_a_schema_change() {
         "CREATE VIEW $b.v AS {LATEST}; CREATE DEFAULT INDEX ON $b.v"
     ))
     .await;
-    s.configure(&["source.object = '$b.v'", QUICK]);
+    s.configure(&["source.object = '$b.v'", QUICK, STOP]);
     let mut host = s.run("v", ROWS).await;
     s.resumes(&mut host, "v", "(2,b) (3,c)").await;
     host.kill_9().unwrap();
@@ -83,7 +83,7 @@ async fn an_indexed_view_resumes_and_a_new_definition_is_a_schema_change() {
         .await;
     let output = s.command("run", 1).await;
     assert!(output.contains("error[object-replaced]"), "{output}");
-    s.configure(&["source.object = '$b.v'", QUICK, FOLLOW]);
+    s.configure(&["source.object = '$b.v'", QUICK]);
     s.run("v", "(3,c)").await;
 }
 
@@ -93,7 +93,7 @@ async fn a_query_resumes_and_stops_at_a_swap_or_an_edit_until_it_may_follow() {
     let s = Scenario::start().await;
     s.table("$b.t", "(7, 'green'), (8, 'green')").await;
     let first = query(&format!("{LATEST} -- a comment ) at the end"));
-    s.configure(&[&first, QUICK]);
+    s.configure(&[&first, QUICK, STOP]);
     s.command("check", 0).await;
     let mut host = s.run("q", ROWS).await;
     s.resumes(&mut host, "q", "(2,b) (3,c)").await;
@@ -107,10 +107,10 @@ async fn a_query_resumes_and_stops_at_a_swap_or_an_edit_until_it_may_follow() {
     stop(s.run("q", "(7,green) (8,green)").await).await;
 
     let edited = query("SELECT id, max(v) AS v, count(*) AS n FROM $a.t WHERE id <> 7 GROUP BY id");
-    s.configure(&[&edited, QUICK]);
+    s.configure(&[&edited, QUICK, STOP]);
     let output = s.command("run", 1).await;
     assert!(output.contains("error[schema-mismatch]"), "{output}");
-    s.configure(&[&edited, QUICK, FOLLOW]);
+    s.configure(&[&edited, QUICK]);
     let mut host = s.run("q", "(8,green,1)").await;
     s.sql("DROP TABLE $a.t CASCADE").await;
     host.until_logged("waiting for another object").await;
@@ -150,16 +150,16 @@ mod simulated {
         control.set_max_result_size(Some(256 << 10));
         s.sql("INSERT INTO $a.t SELECT g, repeat('x', 5000) FROM generate_series(3, 100) g")
             .await;
-        let key = "source.key = ['id']\nsource.key_check = 'watch'";
+        let key = "source.key = ['id']";
         s.configure(&[&query("SELECT id, v FROM $a.t WHERE id > 1"), key, QUICK]);
         let count = "(SELECT count(*) FROM q)";
         let mut host = s.run(count, "(99)").await;
         let statements = control.statements();
         assert!(statements.iter().any(|sql| sql.contains("crc32")));
         s.sql("INSERT INTO $a.t VALUES (2, 'twice')").await;
-        s.delivered(&mut host, count, "(98)").await;
-        s.sql("DELETE FROM $a.t WHERE v = 'twice'").await;
-        s.delivered(&mut host, count, "(99)").await;
+        s.sql("DELETE FROM $a.t WHERE v = 'twice'; INSERT INTO $a.t VALUES (101, 'new')")
+            .await;
+        s.delivered(&mut host, count, "(100)").await;
         s.command("verify", 0).await;
     }
 

@@ -3,7 +3,8 @@
 use super::scenario::{QUICK, ROWS, Scenario};
 
 const CREATE: &str = "CREATE VIEW $a.k (id, v) AS VALUES (1, 'a'), (2, 'b')";
-const VIEW: &str = "source.object = '$a.k'\nsource.key = ['id']";
+/// A sink that follows changes would not end, but wait for a replacement of the view.
+const VIEW: &str = "source = { object = '$a.k', key = ['id'], on_schema_change = 'stop' }";
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs PostgreSQL"]
@@ -12,7 +13,7 @@ async fn a_view_of_constants_is_written_once() {
     for (create, rows) in [(CREATE, ROWS), (empty, "")] {
         let s = Scenario::start().await;
         s.sql(create).await;
-        s.configure(&[VIEW, "source.key_check = 'watch'"]);
+        s.configure(&[VIEW]);
         for command in ["run", "check", "run", "verify", "resnapshot --yes", "run"] {
             s.command(command, 0).await;
             assert_eq!(s.rows("k").await, rows, "{command}");

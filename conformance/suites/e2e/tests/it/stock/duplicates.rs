@@ -1,8 +1,6 @@
-//! Duplicated keys in version 2: which row the target has, keys with nanoseconds, and reloads.
+//! Duplicated keys: which row the target has, keys with nanoseconds, and reloads.
 
 use super::scenario::{QUICK, ROWS, Scenario, TABLE, stop};
-
-const VERSION: &str = "version = 2";
 
 /// Inserts the ids from 1 to `count`.
 async fn insert(s: &Scenario, count: usize, value: &str) {
@@ -23,7 +21,7 @@ async fn letters(s: &Scenario) -> usize {
 #[ignore = "needs PostgreSQL"]
 async fn the_target_has_a_row_that_the_view_still_has() {
     let s = Scenario::start().await;
-    s.configure(&[VERSION, TABLE, QUICK]);
+    s.configure(&[TABLE, QUICK]);
     let mut host = s.run("t", ROWS).await;
     for (change, rows) in [
         (
@@ -54,7 +52,7 @@ async fn the_target_has_a_row_that_the_view_still_has() {
 #[ignore = "needs PostgreSQL"]
 async fn the_rejected_row_of_a_duplicated_key_has_a_dead_letter() {
     let s = Scenario::start().await;
-    s.configure(&[VERSION, TABLE, QUICK, "sink.on_violation = 'reject'"]);
+    s.configure(&[TABLE, QUICK, "sink.on_violation = 'reject'"]);
     let mut host = s.run("t", ROWS).await;
     s.in_target("ALTER TABLE t ADD CHECK (v <> 'A')").await;
     s.sql("INSERT INTO $a.t VALUES (1, 'A')").await;
@@ -73,7 +71,7 @@ async fn a_key_with_nanoseconds_is_identified_by_its_text() {
         |nanos: u32, v: &str| format!("INSERT INTO $a.n VALUES ('01:02:03.123456{nanos}', '{v}')");
     s.sql("CREATE TABLE $a.n (k time NOT NULL, v text)").await;
     s.sql(&insert(789, "a")).await;
-    s.configure(&[VERSION, QUICK, "source = { object = '$a.n', key = ['k'] }"]);
+    s.configure(&[QUICK, "source = { object = '$a.n', key = ['k'] }"]);
     let mut host = s.run("n", "(01:02:03.123457,a)").await;
     for (change, value) in [
         (insert(789, "b") + "; DELETE FROM $a.n WHERE v = 'a'", "b"),
@@ -100,7 +98,7 @@ async fn a_reload_is_summarised_in_the_log() {
     let s = Scenario::start().await;
     s.sql("DELETE FROM $a.t").await;
     insert(&s, 3000, "old").await;
-    s.configure(&[VERSION, TABLE, QUICK]);
+    s.configure(&[TABLE, QUICK]);
     let mut host = s.run(COUNTS, "(old,3000)").await;
     insert(&s, 3000, "new").await;
     host.until_logged("3000 keys have several rows").await;
@@ -121,7 +119,7 @@ mod simulated {
         let (s, control) = Scenario::simulated().await;
         s.sql("DELETE FROM $a.t").await;
         insert(&s, 500, "a").await;
-        s.configure(&[VERSION, TABLE, QUICK]);
+        s.configure(&[TABLE, QUICK]);
         let mut host = s.spawn_with_short_timers();
         s.delivered(&mut host, COUNTS, "(a,500)").await;
         insert(&s, 500, "b").await;

@@ -128,13 +128,13 @@ async fn check_compares_the_retention_with_the_refresh_period() {
 #[ignore = "needs PostgreSQL"]
 async fn an_added_column_is_a_schema_change() {
     let s = Scenario::with_flags(&["enable_alter_table_add_column"]).await;
-    s.configure(&[TABLE, QUICK]);
+    s.configure(&[TABLE, QUICK, "source.on_schema_change = 'stop'"]);
     let host = s.run("t", ROWS).await;
     s.sql("ALTER TABLE $a.t ADD COLUMN x int").await;
     let output = exits(host, 1).await;
     assert!(output.contains("added \"x\" integer"), "{output}");
 
-    s.configure(&[TABLE, QUICK, "source.on_schema_change = 'follow'"]);
+    s.configure(&[TABLE, QUICK]);
     let mut host = s.run("t", "(1,a,) (2,b,)").await;
     s.sql("ALTER TABLE $a.t ADD COLUMN y int; INSERT INTO $a.t VALUES (3, 'c', 4, 5)")
         .await;

@@ -3,9 +3,7 @@
 use super::relay::Outage;
 use super::scenario::{QUICK, ROWS, Scenario, TABLE, exits, stop};
 
-const WATCH: &str = "source.key_check = 'watch'";
 const ADD_TWIN: &str = "INSERT INTO $a.t VALUES (1, 'twin')";
-const REMOVE_TWIN: &str = "DELETE FROM $a.t WHERE v = 'twin'";
 const TOP: &str = "CREATE MATERIALIZED VIEW $a.m AS SELECT DISTINCT ON (id) v, id FROM $a.t";
 
 #[tokio::test(flavor = "multi_thread")]
@@ -22,8 +20,8 @@ async fn an_omitted_key_is_the_proved_one() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs PostgreSQL"]
-async fn only_a_key_that_is_neither_proved_nor_trusted_gets_a_warning() {
-    for (source, rows, warns) in [
+async fn only_a_key_that_is_neither_proved_nor_trusted_is_watched() {
+    for (source, rows, is_watched) in [
         ("object = '$a.t', key = ['id']", ROWS, true),
         (
             "object = '$a.t', key = ['id'], key_check = 'trust'",
@@ -37,27 +35,26 @@ async fn only_a_key_that_is_neither_proved_nor_trusted_gets_a_warning() {
         s.sql(TOP).await;
         s.configure(&[&format!("source = {{ name = 'x', {source} }}")]);
         let output = stop(s.run("x", rows).await).await;
-        assert_eq!(output.contains("not proved"), warns, "{source}: {output}");
+        let found = output.contains("is watched for duplicates");
+        assert_eq!(found, is_watched, "{source}: {output}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs PostgreSQL"]
-async fn a_watched_key_is_rejected_while_duplicated_and_then_restored() {
+async fn a_watched_key_keeps_one_of_its_rows_while_it_is_duplicated() {
     let s = Scenario::start().await;
-    s.configure(&[TABLE, QUICK, WATCH]);
+    s.configure(&[TABLE, QUICK]);
     let mut host = s.run("t", ROWS).await;
     for (change, rows) in [
-        (ADD_TWIN, "(2,b)"),
-        (REMOVE_TWIN, ROWS),
-        (ADD_TWIN, "(2,b)"),
         (
             "INSERT INTO $a.t VALUES (1, 'twin'), (3, 'c')",
-            "(2,b) (3,c)",
+            "(1,a) (2,b) (3,c)",
         ),
-        (REMOVE_TWIN, "(1,a) (2,b) (3,c)"),
-        (ADD_TWIN, "(2,b) (3,c)"),
-        ("DELETE FROM $a.t WHERE id <= 2", "(3,c)"),
+        ("DELETE FROM $a.t WHERE v = 'twin' OR id = 3", ROWS),
+        (ADD_TWIN, ROWS),
+        ("DELETE FROM $a.t WHERE v = 'a'", "(1,twin) (2,b)"),
+        ("DELETE FROM $a.t WHERE id = 1", "(2,b)"),
     ] {
         s.sql(change).await;
         s.delivered(&mut host, "t", rows).await;
@@ -69,12 +66,12 @@ async fn a_watched_key_is_rejected_while_duplicated_and_then_restored() {
 async fn a_duplicate_in_the_snapshot_is_restored_after_a_reconnect() {
     let s = Scenario::start().await;
     s.sql(ADD_TWIN).await;
-    s.configure(&[TABLE, QUICK, WATCH]);
-    let mut host = s.run("t", "(2,b)").await;
+    s.configure(&[TABLE, QUICK]);
+    let mut host = s.run("t", ROWS).await;
     s.source.cut(Outage::Subscriptions).await;
-    s.sql(REMOVE_TWIN).await;
+    s.sql("DELETE FROM $a.t WHERE v = 'a'").await;
     s.source.restore();
-    s.delivered(&mut host, "t", ROWS).await;
+    s.delivered(&mut host, "t", "(1,twin) (2,b)").await;
     s.command("verify", 0).await;
 }
 
@@ -82,7 +79,7 @@ async fn a_duplicate_in_the_snapshot_is_restored_after_a_reconnect() {
 #[ignore = "needs PostgreSQL"]
 async fn a_watched_key_can_stall_the_sink() {
     let s = Scenario::start().await;
-    s.configure(&[TABLE, WATCH, "source.on_key_violation = 'stall'"]);
+    s.configure(&[TABLE, "source.on_key_violation = 'stall'"]);
     let host = s.run("t", ROWS).await;
     s.sql(ADD_TWIN).await;
     exits(host, 3).await;
@@ -94,7 +91,7 @@ async fn a_watched_key_can_stall_the_sink() {
 async fn a_duplicated_key_does_not_cascade_into_the_application() {
     let s = Scenario::start().await;
     s.in_target("CREATE TABLE t (id int PRIMARY KEY, v text); CREATE TABLE app (id int REFERENCES t ON DELETE CASCADE)").await;
-    s.configure(&[TABLE, QUICK, WATCH]);
+    s.configure(&[TABLE, QUICK]);
     let mut host = s.run("t", ROWS).await;
     s.in_target("INSERT INTO app VALUES (1)").await;
     s.sql("INSERT INTO $a.t VALUES (1, 'twin'), (3, 'c')").await;

@@ -41,7 +41,9 @@ async fn the_search_path_decides_between_objects_of_the_same_name() {
 async fn a_name_outside_the_search_path_must_be_unique() {
     let s = Scenario::start().await;
     s.table("$a.$unique", "(7, 'x')").await;
-    s.configure(&["source = { object = '$unique', name = 'u', key = ['id'] }"]);
+    s.configure(&[
+        "source = { object = '$unique', name = 'u', key = ['id'], on_schema_change = 'stop' }",
+    ]);
     stop(s.run("u", "(7,x)").await).await;
     s.table("$b.$unique", "(8, 'y')").await;
     let output = s.command("run", 1).await;

@@ -59,7 +59,7 @@ pub async fn waits_for_the_view(s: &Scenario, options: &str) {
 
 pub async fn stalls_until_resnapshot(s: &Scenario, options: &str) {
     create_view(s, options).await;
-    s.configure(&[VIEW]);
+    s.configure(&[VIEW, "source.on_view_error = 'stop'"]);
     let host = s.run("m", "(1,10) (2,5)").await;
     s.sql(BREAK).await;
     let output = exits(host, 1).await;
@@ -87,7 +87,7 @@ async fn a_view_error_stalls_and_names_the_command_that_recovers() {
 async fn a_view_error_names_its_kind_and_a_query_but_no_value() {
     let s = Scenario::start().await;
     s.sql("UPDATE $a.t SET v = '7'; CREATE MATERIALIZED VIEW $a.m AS SELECT id, v::int AS v FROM $a.t").await;
-    s.configure(&[VIEW]);
+    s.configure(&[VIEW, "source.on_view_error = 'stop'"]);
     let host = s.run("m", "(1,7) (2,7)").await;
     s.sql("INSERT INTO $a.t VALUES (3, 'confidential')").await;
     let run = exits(host, 1).await;

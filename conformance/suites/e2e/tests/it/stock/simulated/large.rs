@@ -80,7 +80,7 @@ async fn a_changing_view_of_ten_times_the_limit_needs_less_disk_than_its_size() 
     assert!(table.rows * table.row_size() > 10 << 20);
     control.create_bench("t", table).unwrap();
     s.configure(&[
-        "source = { object = 't', key = ['id'] }",
+        "source = { object = 't', key = ['id'], key_check = 'trust' }",
         QUICK,
         "buffer = { memory = '1MiB', spill = '4MiB' }",
         "commit.max_bytes = '1MiB'",
@@ -104,7 +104,6 @@ async fn every_command_reads_several_views_within_the_memory_budget() {
     fill(&s, "$b.u", 2, 200).await;
     s.configure(&[
         "source.views = [{ object = '$a.t', key = ['id'] }, { object = '$b.u', key = ['id'] }]",
-        "source.key_check = 'watch'",
         "materialize.memory_budget = '1MiB'",
         QUICK,
     ]);
@@ -152,7 +151,7 @@ async fn a_small_view_is_one_subscription_and_its_backlog_comes_in_pieces() {
     let (s, control) = limited().await;
     s.configure(&[TABLE, QUICK]);
     let mut host = s.run("t", ROWS).await;
-    assert_eq!(sent(&control, "FOR SUBSCRIBE"), 1);
+    assert_eq!(sent(&control, "FOR SUBSCRIBE ["), 1);
     let snapshot = s.checkpoint("frontier").await;
     host.until("a protected commit", async |_| {
         control.holds() > 0 && s.checkpoint("frontier").await > snapshot
@@ -288,7 +287,7 @@ async fn every_command_reads_several_large_views_with_a_duplicate_key() {
         BUFFER,
     ]);
     let mut host = s.run(COUNT, "(100)").await;
-    assert_eq!(s.rows("(SELECT count(*) FROM u)").await, "(99)");
+    assert_eq!(s.rows("(SELECT count(*) FROM u)").await, "(100)");
     s.command("verify", 0).await;
     // With retention the worker can stop, so that the commands do not race with its commits.
     for table in ["$a.t", "$b.u"] {
