@@ -471,7 +471,7 @@ mod tests {
         for (guarantee, settings, resyncs, keeps_ledger) in [
             (AtLeastOnce, "", true, true),
             (AtLeastOnce, "hold_limit = '15min'", true, true),
-            (AtLeastOnce, "on_history_loss = 'skip-to-now'", false, false),
+            (AtLeastOnce, "on_history_loss = 'skip-to-now'", false, true),
             (AtLeastOnce, follows, false, true),
             (Convergent, "", true, true),
             (Convergent, follows, false, false),

@@ -185,6 +185,7 @@ mod tests {
         let directory = one_tenant();
         let mut debouncer = Debouncer::default();
         let mut removals = RemovalDelay::new(SETTLE_REMOVAL);
+        let file = directory.path().join("sinks/acme/a.toml");
         let start = Instant::now();
         for (second, text, waits) in [
             (0, ONE, false),
@@ -202,7 +203,9 @@ mod tests {
             (42, ONE, true),
             (52, ONE, false),
         ] {
-            fs::write(directory.path().join("sinks/acme/a.toml"), text).unwrap();
+            if fs::read_to_string(&file).ok().as_deref() != Some(text) {
+                fs::write(&file, text).unwrap();
+            }
             let listing = tenants::read(directory.path(), None, |_| None).unwrap();
             let now = start + Duration::from_secs(second);
             let [_, is_unstable] = [(); 2].map(|()| {

@@ -8,8 +8,9 @@ use super::dead_letters::terminate;
 use super::{FAST, ORDERS, Site};
 
 impl Site {
+    /// Writes a file without a key watch, so that a duplicated key is one lasting dead letter.
     pub(super) fn configure(&self, settings: &str) {
-        let source = "[source]\nobject = 'public.orders'\nkey = 'k'";
+        let source = "[source]\nobject = 'public.orders'\nkey = 'k'\nkey_check = 'warn'";
         let config = format!("sink_id = 's'\n{settings}\n{FAST}\n{source}\n");
         fs::write(self.directory.join("mz-wasm-sink.toml"), config).unwrap();
     }

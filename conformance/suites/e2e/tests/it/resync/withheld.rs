@@ -10,7 +10,6 @@ use super::dead_letters::terminate;
 use super::duplicates::PAIRED;
 use super::{ORDERS, Site};
 
-const VERSION: &str = "version = 2";
 const FORMATS: [&str; 2] = ["", PAIRED];
 
 impl Site {
@@ -52,7 +51,7 @@ impl Site {
     /// Configures a webhook, and lets it deliver the first snapshot.
     async fn with_webhook(settings: &[&str]) -> Self {
         let site = Self::new().await;
-        site.configure_webhook(&[&[VERSION], settings].concat());
+        site.configure_webhook(settings);
         site.command("run --once", 0).await;
         site.sent_values();
         site
@@ -162,7 +161,7 @@ async fn snapshots_and_resyncs_keep_only_the_rows_that_were_never_sent() {
                     .await;
                 site.control.set_max_result_size(Some(8 << 10));
             }
-            site.configure_webhook(&[VERSION, format]);
+            site.configure_webhook(&[format]);
             site.insert_rows("(1, 'x')").await;
             site.command("run --once", 0).await;
             // A sink with previous rows gets the first row of a duplicated key.
@@ -197,7 +196,7 @@ async fn a_reload_between_runs_leaves_no_dead_letter() {
         ])
         .await;
         site.recreate("AS SELECT k, v FROM data.loads").await;
-        site.configure_webhook(&[VERSION, format]);
+        site.configure_webhook(&[format]);
         site.command("run --once", 0).await;
         site.sql(&["INSERT INTO data.loads VALUES (1, 'same', 2), (2, 'reloaded', 2)"])
             .await;
@@ -217,7 +216,7 @@ async fn a_crash_after_the_commit_leaves_no_dead_letter_of_a_delivered_row() {
     let site = Site::with_stock_flags(false).await;
     site.recreate("WITH (RETAIN HISTORY FOR '1h') AS SELECT k, v FROM data.blue")
         .await;
-    site.configure_webhook(&[VERSION]);
+    site.configure_webhook(&[]);
     site.command("run --once", 0).await;
     site.insert_rows("(1, 'x'), (2, 'y')").await;
     site.command("run --once", 0).await;
@@ -235,7 +234,7 @@ async fn a_crash_after_the_commit_leaves_no_dead_letter_of_a_delivered_row() {
 /// Inserts a second row for each of `keys` keys, and deletes the first ones in ten transactions.
 async fn reload(settings: &[&str], keys: usize) {
     let site = Site::new().await;
-    site.configure_webhook(&[&[VERSION, "sink.request_per = 'batch'"], settings].concat());
+    site.configure_webhook(&[&["sink.request_per = 'batch'"], settings].concat());
     let insert = async |value: &str| {
         let row = |key| format!("({key}, '{value}')");
         for first in (100..100 + keys).step_by(keys / 10) {
