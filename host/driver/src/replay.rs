@@ -225,7 +225,11 @@ async fn attempt<C: Source, S: Sink>(
             let reopened = write.writer.open(&opened.views).await;
             reopened.map_err(|error| SessionError::of_sink("open", error))?;
         }
-        let next = writes.next_for(&current)?;
+        let next = if options.is_partial_repair {
+            writes.next.clone()
+        } else {
+            writes.next_for(&current)?
+        };
         Ok(write
             .run(&claim, current, hooks.dead_letters, &next)
             .await?)

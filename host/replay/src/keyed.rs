@@ -33,6 +33,8 @@ pub struct ViewReplay {
     pub(crate) as_of: Timestamp,
     /// See [`ReplayOptions::keeps_deleted_rows`](crate::read::ReplayOptions::keeps_deleted_rows).
     pub(crate) keeps_deleted_rows: bool,
+    /// Whether the target replaces a row even by one with the same timestamp, as a transactional one does.
+    pub(crate) ignores_timestamps: bool,
     started: bool,
     /// The timestamp of the last progress row. All changes below it have been read.
     pub(crate) progress: Frontier,
@@ -90,6 +92,7 @@ impl ViewReplay {
             last,
             as_of: last.saturating_sub(1),
             keeps_deleted_rows: false,
+            ignores_timestamps: false,
             started: false,
             progress: 0,
             has_changes: false,
@@ -161,12 +164,13 @@ impl ViewReplay {
         let is_violation =
             is_violation || (time == self.last && self.just_duplicated.contains(&key));
         let was_violation = self.stays.contains_key(&key);
+        let may_replace = *refused_last || self.ignores_timestamps;
         let stays = match time < self.last {
             true => None,
             // The key cannot be replayed yet in two cases. First, the target may already hold a row
             // for it with the last committed timestamp. Second, one of several rows with this key
             // was deleted, and the stream does not show the remaining row.
-            false if !refused_last || was_violation => Some(Stays::JustChanged),
+            false if !may_replace || was_violation => Some(Stays::JustChanged),
             false => None,
         };
         match stays.or_else(|| is_violation.then_some(Stays::KeyViolation)) {

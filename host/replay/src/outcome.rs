@@ -137,6 +137,11 @@ impl Replayed {
         self.entries.iter().any(|entry| entry.category == WRONG)
     }
 
+    /// Whether every entry has a row to write.
+    pub(super) fn is_complete(&self) -> bool {
+        self.stays.is_empty()
+    }
+
     /// Returns the number of rows that the sink accepted. Only meaningful after the write.
     pub fn rows_written(&self) -> usize {
         let rows: usize = self.rows.iter().map(|chunk| chunk.rows()).sum();

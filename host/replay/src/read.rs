@@ -44,6 +44,8 @@ pub struct ReplayOptions {
     /// Whether to read a small set of affected keys with a filtered query, instead of reading the
     /// whole view.
     pub selects_keys: bool,
+    /// Whether a repair leaves out differences, as one after a sampled comparison does.
+    pub is_partial_repair: bool,
     /// Whether the sink gets the rows once before the worker is paused, to compute their embeddings.
     pub prepares_rows: bool,
     /// Whether the target keeps the rows that have left their view. A delete then does not make up
@@ -324,6 +326,7 @@ impl ViewRead {
         let mut replay =
             ViewReplay::new(sink_id, index, &self.view, envelope, self.upper(), entries)?;
         replay.keeps_deleted_rows = self.options.keeps_deleted_rows;
+        replay.ignores_timestamps = self.config.guarantee == Guarantee::Transactional;
         Ok(replay)
     }
 

@@ -80,7 +80,7 @@ impl Writes {
         }
         let mut nonce = Checkpoint::nonce_of_command(false, self.command, 2);
         // Only a repair follows a comparison, so only a repair restores a target that has lost rows.
-        if replayed.iter().any(Replayed::is_repair) {
+        if replayed.iter().any(Replayed::is_repair) && replayed.iter().all(Replayed::is_complete) {
             nonce += "-repair";
         }
         let next = Checkpoint {
