@@ -25,7 +25,7 @@ use crate::status::{Status, lag, stuck_message};
 pub struct Health {
     /// `running`, `degraded`, `behind`, `stuck`, `failed`, `paused`, `stopped` or `unknown`.
     pub state: &'static str,
-    /// Whether the target is being kept up to date, as `status --check` decides it.
+    /// Whether the target is being kept up to date and has no known damage, as `status --check` decides it.
     pub is_healthy: bool,
     /// Why the sink is in this state.
     pub reason: Diagnostic,
@@ -210,6 +210,7 @@ impl Evidence {
         if last.verdict != verification::Verdict::Skipped {
             // The number of leftovers is unknown.
             self.facts.differences = last.differences().max(last.is_wrong().into());
+            self.facts.is_damaged = last.is_damaged();
             self.facts.is_unverified = last.verdict == verification::Verdict::Failed;
             self.verification = Some(last.message().with_settings_for(audience));
         }

@@ -12,9 +12,10 @@ use serde_json::Value as Json;
 
 use super::Counts;
 use super::expiry::{EXPIRY, Expiry};
+use super::influences::Influences;
 use super::normalize::{Normalization, float_array};
 use super::notes::Notes;
-use super::page::{self, PageError, PageRow, TRIGGERS};
+use super::page::{self, INFLUENCES, PageError, PageRow, TRIGGERS};
 use super::typed;
 
 /// The length prefix that marks a NULL value.
@@ -63,6 +64,7 @@ pub struct Form {
     expiry: Option<Expiry>,
     is_referenced: bool,
     triggers: Vec<String>,
+    influences: Influences,
     /// For each entry of `columns`, its type if the sink reads it back as typed JSON, or `None` if
     /// the sink reads it back in text form.
     types: Vec<Option<Type>>,
@@ -143,6 +145,10 @@ impl Form {
                 .and_then(|row| row.get(TRIGGERS, 0))
                 .and_then(|names| serde_json::from_str(names).ok())
                 .unwrap_or_default(),
+            influences: (rows.first().or(declaration.as_ref()))
+                .and_then(|row| row.get(INFLUENCES, 0))
+                .and_then(|declared| serde_json::from_str(declared).ok())
+                .unwrap_or_default(),
             is_referenced: rows.first().and_then(|row| row.get(REFERENCED, 0)) == Some("true"),
             normalizations,
             expiry: expiry.and_then(|json| Expiry::parse(view, json)),
@@ -171,6 +177,12 @@ impl Form {
     #[doc(hidden)]
     pub fn is_referenced(&self) -> bool {
         self.is_referenced
+    }
+
+    /// Returns how the target itself changes rows, according to the sink.
+    #[doc(hidden)]
+    pub fn influences(&self) -> &Influences {
+        &self.influences
     }
 
     /// Returns the names of the target's triggers if they can explain `counts`, by having changed or
@@ -416,7 +428,7 @@ impl Form {
 /// # Errors
 /// Returns [`PageError::NoRows`] if `page` is not a JSON array of rows.
 pub fn count(page: &str) -> Result<u64, PageError> {
-    if page.contains(EXPIRY) || page.contains(TRIGGERS) {
+    if page.contains(EXPIRY) || page.contains(TRIGGERS) || page.contains(INFLUENCES) {
         return Ok(elements(page)?.1.len() as u64);
     }
     let rows: Result<Vec<serde::de::IgnoredAny>, _> = serde_json::from_str(page);

@@ -17,6 +17,7 @@ mod comparison;
 mod expiry;
 mod form;
 mod geometry;
+mod influences;
 mod normalize;
 mod notes;
 mod page;
@@ -32,6 +33,8 @@ pub use comparison::{Change, Comparison, Counts, Difference, Fault};
 #[doc(hidden)]
 pub use expiry::Expiry;
 pub use form::{Form, Row, count};
+#[doc(hidden)]
+pub use influences::Influences;
 #[doc(hidden)]
 pub use notes::Notes;
 pub use page::PageError;

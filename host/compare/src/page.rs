@@ -14,6 +14,10 @@ use super::expiry::EXPIRY;
 /// appears in the first row of a page, or alone in a page without rows.
 pub(super) const TRIGGERS: &str = "mz:triggers";
 
+/// The name of the JSON member with the [`Influences`](crate::Influences) on a table's rows. It appears
+/// where [`TRIGGERS`] does.
+pub(super) const INFLUENCES: &str = "mz:influences";
+
 /// The maximum length in bytes of a string that `Scanner` reads itself. serde_json is faster for
 /// longer strings.
 const SHORT_STRING: usize = 64;
@@ -35,13 +39,14 @@ pub enum PageError {
 pub(super) struct PageRow<'a>(Vec<(Cow<'a, str>, &'a str)>);
 
 impl<'a> PageRow<'a> {
-    /// Returns whether this object only declares the expiry or the triggers, and is not a row.
+    /// Returns whether this object has only declarations, and is not a row.
     fn is_declaration(&self) -> bool {
-        let starts = |name, bracket| {
-            self.first(name)
-                .is_some_and(|json| json.starts_with(bracket))
+        let declares = |(name, json): &(Cow<'a, str>, &str)| match &**name {
+            EXPIRY | INFLUENCES => json.starts_with('{'),
+            TRIGGERS => json.starts_with('['),
+            _ => false,
         };
-        self.0.len() == 1 && (starts(EXPIRY, '{') || starts(TRIGGERS, '['))
+        !self.0.is_empty() && self.0.iter().all(declares)
     }
 
     /// Returns the JSON value of the first member, if that member is called `name`.

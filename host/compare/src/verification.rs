@@ -24,9 +24,15 @@ pub const MAX_STARTUP_BYTES: u64 = 32 << 20;
 /// that did not fit is remembered by the next repair, if it differs again.
 const REMEMBERED_KEYS: usize = 1000;
 
-/// The initial backoff after a failed comparison. Also the delay before a worker compares again
-/// after an operator's command, which may have fixed the differences.
+/// The initial backoff after a failed comparison. Also the longest delay before a worker compares
+/// again after an operator's command, which may have fixed the differences.
 const RETRY: Duration = Duration::from_secs(60);
+
+/// The shortest time from one comparison to the next one that a suspicion or a command causes.
+pub const SUSPICION_PAUSE: Duration = Duration::from_secs(10);
+
+/// The shortest time between two comparisons for a standing suspicion.
+pub const STANDING_PAUSE: Duration = Duration::from_secs(60);
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
@@ -151,7 +157,19 @@ impl Unrepaired {
     }
 }
 
-/// The result of a worker's latest comparison. It is stored as JSON, and contains no row data.
+/// What is known about the effect of the last repair on the recorded differences.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum RepairEffect {
+    #[default]
+    Untried,
+    /// The target has accepted the rows, and no comparison has followed yet.
+    Unchecked,
+    /// The target has accepted the rows, and they still differ.
+    Ineffective,
+}
+
+/// The result of the latest comparison. It is stored as JSON, and contains no row data.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Verification {
@@ -166,6 +184,9 @@ pub struct Verification {
     /// The number of rows that the repair wrote.
     pub repaired: u64,
     pub unrepaired: Option<Unrepaired>,
+    pub repair_effect: RepairEffect,
+    /// The number of rows that were compared, which limits the rate of unscheduled comparisons.
+    pub rows: u64,
     /// The number of rows in a shared target that belong to other writers.
     pub other_rows: u64,
     /// The columns that the target does not return.
@@ -198,6 +219,34 @@ impl Verification {
         self.differences() > 0 || !self.leftovers.is_empty()
     }
 
+    /// Returns whether rows are known to be wrong. Rows that may be another writer's do not count, and
+    /// neither do differences that a repair has failed to remove.
+    pub fn has_damaged_rows(&self) -> bool {
+        use Unrepaired::{Duplicates, OtherRows, OtherView};
+        let owns_extra_rows = !matches!(self.unrepaired, Some(OtherRows | OtherView | Duplicates));
+        let is_damaged =
+            self.missing > 0 || self.different > 0 || (self.extra > 0 && owns_extra_rows);
+        is_damaged && self.repair_effect != RepairEffect::Ineffective
+    }
+
+    /// Returns whether this result fails `status --check` and `--once`.
+    pub fn is_damaged(&self) -> bool {
+        self.has_damaged_rows() || !self.leftovers.is_empty()
+    }
+
+    /// Returns how long an unscheduled comparison waits after this one: a millisecond for each row,
+    /// but at least `shortest` and at most a day.
+    pub fn pause(&self, shortest: Duration) -> Duration {
+        Duration::from_millis(self.rows).clamp(shortest, DAY)
+    }
+
+    /// Returns whether a suspicion may start a comparison at `now`. A failed comparison has its own
+    /// backoff in [`Self::is_due`].
+    pub fn has_paused(&self, shortest: Duration, now: u64) -> bool {
+        let elapsed = Duration::from_millis(now.abs_diff(self.time));
+        self.verdict != Verdict::Failed && elapsed >= self.pause(shortest)
+    }
+
     /// Returns this result updated for snapshots of `views` that may leave outdated rows behind. The
     /// next comparison is then due.
     pub fn with_leftovers(mut self, views: impl IntoIterator<Item = String>) -> Self {
@@ -215,7 +264,9 @@ impl Verification {
                 let doublings = self.failures.saturating_sub(1).min(20);
                 (RETRY * (1_u32 << doublings)).min(longest)
             }
-            (Verdict::Differs, _) if epoch != self.epoch => RETRY.min(longest),
+            (Verdict::Differs, _) if epoch != self.epoch => {
+                self.pause(SUSPICION_PAUSE).min(RETRY).min(longest)
+            }
             (_, None) => return false,
             (Verdict::Skipped, Some(_)) => return true,
             // Jitter of up to 10%, so that sinks that start together drift apart.
@@ -484,6 +535,41 @@ mod tests {
             refusal(&last, |plan| plan.keys.extend([7])),
             Some(Ineffective)
         );
+    }
+
+    #[test]
+    fn a_suspicion_waits_longer_after_a_larger_comparison() {
+        for (rows, seconds) in [(0, 10), (10_000, 10), (1_000_000, 1000), (u64::MAX, 86_400)] {
+            let last = Verification {
+                rows,
+                ..Verification::default()
+            };
+            assert!(!last.has_paused(SUSPICION_PAUSE, seconds * 1000 - 1));
+            assert!(last.has_paused(SUSPICION_PAUSE, seconds * 1000));
+        }
+    }
+
+    #[test]
+    fn rows_of_other_writers_and_rows_that_resist_a_repair_are_not_damage() {
+        use RepairEffect::{Ineffective, Unchecked, Untried};
+        use Unrepaired::{Disabled, OtherRows};
+        for (missing, extra, cause, repair_effect, expected) in [
+            (1, 0, Disabled, Untried, true),
+            (0, 1, Disabled, Untried, true),
+            (0, 1, OtherRows, Untried, false),
+            (1, 1, OtherRows, Untried, true),
+            (1, 0, Disabled, Unchecked, true),
+            (1, 1, OtherRows, Ineffective, false),
+        ] {
+            let last = Verification {
+                missing,
+                extra,
+                unrepaired: Some(cause),
+                repair_effect,
+                ..Verification::default()
+            };
+            assert_eq!(last.is_damaged(), expected, "{last:?}");
+        }
     }
 
     #[test]

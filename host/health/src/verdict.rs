@@ -82,6 +82,8 @@ pub struct Facts {
     pub dead_letters: u64,
     /// The unrepaired differences that the last comparison found.
     pub differences: u64,
+    /// Whether those differences are known damage, as opposed to other writers' rows, for example.
+    pub is_damaged: bool,
     /// Whether the last comparison could not run.
     pub is_unverified: bool,
     pub is_change_refused: bool,
@@ -191,6 +193,8 @@ pub struct Verdict {
     pub state: State,
     pub reason: Reason,
     /// Whether the target is being kept up to date. Warnings do not count.
+    pub is_up_to_date: bool,
+    /// Whether the target is up to date, and has no known damage.
     pub is_healthy: bool,
     /// All warnings, in any state, the most important first.
     pub warnings: Vec<Warning>,
@@ -237,10 +241,12 @@ pub fn verdict(facts: &Facts, max_lag: Duration) -> Verdict {
     if let (State::Running, Some(first)) = (state, warnings.first()) {
         (state, reason) = (State::Degraded, Reason::Warning(*first));
     }
+    let is_up_to_date = is_current && !facts.lacks_view && !facts.is_unreadable;
     Verdict {
         state,
         reason,
-        is_healthy: is_current && !facts.lacks_view && !facts.is_unreadable,
+        is_up_to_date,
+        is_healthy: is_up_to_date && !facts.is_damaged,
         warnings,
     }
 }

@@ -21,6 +21,9 @@ pub(crate) const FINDING: &str = "mz:finding";
 /// value is the view's name.
 pub(crate) const SHARED_VIEW: &str = "mz:shared-view";
 
+/// The field with which a sink asks for a comparison of its target. Its value is `standing` or `once`.
+pub(crate) const SUSPICION: &str = "mz:suspicion";
+
 const MAX_FINDINGS: usize = 500;
 const MAX_SQL_BYTES: usize = 8 << 10;
 
@@ -38,6 +41,18 @@ pub struct SinkFinding {
     pub is_shown: bool,
 }
 
+/// A sink's reason to doubt that its target matches its views.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Suspicion {
+    /// Something has happened that one comparison can clear up.
+    Once,
+    /// The target can lose rows at any time without the sink noticing.
+    Standing,
+}
+
+type SuspicionHandler = Arc<dyn Fn(Suspicion) + Send + Sync>;
+
 #[derive(Default)]
 struct Lists {
     /// The findings of the running call.
@@ -48,6 +63,7 @@ struct Lists {
     pending_shared: Vec<String>,
     /// The shared views that `open` has reported.
     shared: Vec<String>,
+    on_suspicion: Option<SuspicionHandler>,
 }
 
 /// The findings of one sink. Clones share them.
@@ -81,6 +97,18 @@ impl FindingLog {
         let names = &mut lock(&self.0).pending_shared;
         if names.len() < MAX_FINDINGS && name.len() <= MAX_SQL_BYTES {
             names.push(name.into());
+        }
+    }
+
+    /// Passes a suspicion on at once, so that it is stored before the sink's call commits.
+    pub(crate) fn add_suspicion(&self, kind: &str) {
+        let suspicion = match kind {
+            "standing" => Suspicion::Standing,
+            _ => Suspicion::Once,
+        };
+        let handler = lock(&self.0).on_suspicion.clone();
+        if let Some(handler) = handler {
+            handler(suspicion);
         }
     }
 
@@ -133,6 +161,11 @@ impl SinkFindings {
     /// Returns the names of the views that the sink reported as shared when it was last opened.
     pub fn shared_views(&self) -> Vec<String> {
         lock(&self.0.findings.0).shared.clone()
+    }
+
+    /// Calls `handler` with each suspicion that the sink reports. The sink waits for it.
+    pub fn on_suspicion(&self, handler: impl Fn(Suspicion) + Send + Sync + 'static) {
+        lock(&self.0.findings.0).on_suspicion = Some(Arc::new(handler));
     }
 
     /// Logs the warnings that have not been shown yet.

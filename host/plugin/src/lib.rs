@@ -57,7 +57,7 @@ pub use error::LoadError;
 #[doc(hidden)]
 pub use failed_call::{CallFailure, FailureRecorder};
 #[doc(hidden)]
-pub use findings::{SinkFinding, SinkFindings};
+pub use findings::{SinkFinding, SinkFindings, Suspicion};
 pub use host::{Counts, HostState, Reporter, Weigher};
 #[doc(hidden)]
 pub use host::{

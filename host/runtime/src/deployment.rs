@@ -30,6 +30,7 @@ use crate::last_failure::FailureFile;
 use crate::materialize::Materialize;
 use crate::sandbox::Sandboxed;
 use crate::state::State;
+use crate::verify::Suspicions;
 use crate::{checkpoints, config_schema, declared_columns, fetch, load, previous_rows};
 
 /// A sandboxed sink paired with the store of its checkpoint.
@@ -55,6 +56,8 @@ pub struct Deployment {
     /// Catalog objects that are already resolved. Sources created from this deployment use them
     /// instead of querying the catalog.
     pub(crate) known_objects: Vec<ResolvedObject>,
+    /// What the sinks of this deployment have reported about their target.
+    pub(crate) suspicions: Arc<Suspicions>,
     state: OnceLock<State>,
     failures: OnceLock<Arc<FailureFile>>,
     /// The quotas and pauses that the sinks of this deployment share.
@@ -105,6 +108,7 @@ impl Deployment {
             mode,
             accounting: None,
             known_objects: Vec::new(),
+            suspicions: Arc::default(),
             state: OnceLock::new(),
             failures: OnceLock::new(),
             http_queue,
@@ -120,6 +124,10 @@ impl Deployment {
     pub fn sink(&self) -> Result<DeployedSink, Failure> {
         let mut sink = self.unrecorded_sink()?;
         sink.sink.0.set_recorder(self.failures());
+        if self.can_read_back() {
+            let handler = self.suspicions.clone().handler(self.state()?.clone());
+            sink.sink.0.findings().on_suspicion(handler);
+        }
         if self.declares("mz:diagnoses-runs") {
             sink.sink.0.diagnose_before_first_rows();
         }

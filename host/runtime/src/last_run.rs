@@ -10,6 +10,7 @@ use std::io::{self, BufReader};
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
+use mz_sink_compare::verification::Verification;
 use mz_sink_config::Config;
 use mz_sink_health::verdict::Process;
 use mz_sink_message::Message;
@@ -186,16 +187,25 @@ impl LastRun {
     }
 }
 
-/// Marks the last `--once` run as caught up if it failed only because the target differed from its
-/// views. Called once a comparison finds no differences.
-pub(crate) fn clear_difference(config: &Config) {
-    if let Some(mut run) = LastRun::of(config).filter(|run| !run.is_alive)
-        && let Some((_, outcome)) = &mut run.end
-        && matches!(outcome, RunOutcome::Failed { code, .. } if code == "different")
-    {
-        *outcome = RunOutcome::CaughtUp;
-        RunRecorder { run, lock: None }.write();
-    }
+/// Gives the last `--once` run the outcome that it would have after a command's comparison with this
+/// `result`. This record is all that `status` has for the id of a stopped sink.
+pub(crate) fn set_damage(config: &Config, result: &Verification) {
+    let Some(mut run) = LastRun::of(config).filter(|run| !run.is_alive) else {
+        return;
+    };
+    let Some((_, outcome)) = &mut run.end else {
+        return;
+    };
+    *outcome = match outcome {
+        RunOutcome::CaughtUp if result.is_damaged() => {
+            RunOutcome::from(&Failure::failed_with("different", result.message()))
+        }
+        RunOutcome::Failed { code, .. } if code == "different" && !result.is_damaged() => {
+            RunOutcome::CaughtUp
+        }
+        _ => return,
+    };
+    RunRecorder { run, lock: None }.write();
 }
 
 /// Records that a command has advanced a stopped sink's checkpoint, which would otherwise look like

@@ -2,16 +2,18 @@
 
 mod cycle;
 mod pacing;
+mod record;
 mod repair;
 mod schedule;
 mod settle;
 mod spawned;
+mod suspicion;
 
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use mz_sink_compare::verification::{MAX_REPAIRS, Unrepaired};
+use mz_sink_compare::verification::{MAX_REPAIRS, RepairEffect};
 use mz_sink_config::Config;
 use mz_sink_driver::{Verified, VerifyFailure, VerifyLimits, VerifyOptions, VerifyProgress};
 use mz_sink_message::{command, short_command};
@@ -19,15 +21,15 @@ use mz_sink_protocol::classify::ErrorClass;
 use mz_sink_protocol::session::{KeyCheck, OnKeyViolation, SessionError};
 use mz_sink_protocol::types::Guarantee;
 
-use crate::last_failure::now_ms;
-use crate::{Deployment, Failure, dead_letters, last_run};
+use crate::{Deployment, Failure, dead_letters};
 use pacing::ReadPacer;
-pub use repair::{Repaired, repair, rows_to_repair};
+pub use repair::{Repaired, repair};
 #[doc(hidden)]
 pub use schedule::commented_settings;
 pub(crate) use schedule::{Verifier, checks_at_start, is_enabled};
 use settle::{is_right, lasting_differences, settle_time};
 use spawned::SpawnedReadBack;
+pub(crate) use suspicion::Suspicions;
 
 /// The internal error code for [`VerifyFailure::TooLarge`]. Only the comparison at startup can fail
 /// this way, and the code is never shown to users.
@@ -61,36 +63,50 @@ impl VerifyRequest {
     }
 }
 
-/// Compares the target with its views. If a full comparison finds no differences, the worker's
-/// stored alert is cleared. If it finds rows that may belong to another writer, that is recorded so
-/// that neither a snapshot nor `retire` deletes them.
+/// Compares the target with its views, and records the result for the sink's health. Any comparison
+/// can record differences, but only a full one can clear them.
 ///
 /// # Errors
 /// Returns an error if the target, the views or the dead letters cannot be read.
 pub async fn compare(
     deployment: &Deployment,
-    request: VerifyRequest,
+    mut request: VerifyRequest,
     progress: &VerifyProgress,
 ) -> Result<Vec<Verified>, Failure> {
-    let is_complete = request.view.is_none() && request.sample >= 1.0;
-    let verified = compare_settled(deployment, &request, progress, is_right).await?;
-    if is_complete && is_right(&verified) {
-        last_run::clear_difference(&deployment.config);
-        if let Err(error) = deployment.state()?.clear_verification_alert() {
-            tracing::warn!("the result of the last verification could not be removed: {error}");
-        }
-    } else if cycle::has_other_rows(deployment, &verified) {
-        let state = deployment.state()?;
-        let mut result = state.verification().unwrap_or_default();
-        (result.time, result.repaired) = (now_ms(), 0);
-        cycle::set_findings(&mut result, &verified, Some(Unrepaired::OtherRows));
-        if let Err(error) = state.store_verification(&result) {
-            tracing::warn!(
-                "the extra rows could not be recorded, so a snapshot may delete them: {error}"
-            );
-        }
+    let state = deployment.state()?;
+    let is_full = request.view.is_none() && request.sample >= 1.0;
+    if is_full {
+        state.examine_suspicion();
+    }
+    let last = state.verification().unwrap_or_default();
+    if last.repair_effect != RepairEffect::Untried {
+        // A short list could miss all keys that the repair has remembered.
+        request.max_differences = request.max_differences.max(MAX_REPAIRS);
+    }
+    let mut limits = VerifyLimits::default();
+    let verified = compare_settled(deployment, &request, &limits, progress, is_right).await?;
+
+    // The operator sees every difference, but those that the application intends are no damage.
+    let mut damage = None;
+    if verified.iter().any(may_differ_on_purpose) {
+        limits.ignores_application = true;
+        let progress = VerifyProgress::default();
+        damage = Some(compare_settled(deployment, &request, &limits, &progress, is_right).await?);
+    }
+    let damage = damage.as_ref().unwrap_or(&verified);
+    if is_full {
+        record::full_comparison(deployment, damage)?;
+    } else {
+        record::partial_comparison(deployment, damage)?;
     }
     Ok(verified)
+}
+
+/// Returns whether [`VerifyLimits::ignores_application`] could excuse some of a view's differences.
+fn may_differ_on_purpose(view: &Verified) -> bool {
+    let has_trigger_columns = !view.form.influences().trigger_columns.is_empty();
+    (view.form.notes.is_shared_table && view.counts.extra > 0)
+        || (has_trigger_columns && !view.counts.is_right())
 }
 
 /// Runs a comparison for an operator command. If the target has a settle time, repeats the
@@ -98,15 +114,13 @@ pub async fn compare(
 async fn compare_settled(
     deployment: &Deployment,
     request: &VerifyRequest,
+    limits: &VerifyLimits,
     progress: &VerifyProgress,
     is_final: fn(&[Verified]) -> bool,
 ) -> Result<Vec<Verified>, Failure> {
     let time = settle_time(&deployment.config, &deployment.inspection);
     let pacer = ReadPacer::new(Arc::default(), deployment);
-    let compare = || {
-        let limits = VerifyLimits::default();
-        compare_views(deployment, request, limits, pacer.clone(), progress)
-    };
+    let compare = || compare_views(deployment, request, limits.clone(), pacer.clone(), progress);
     let first = compare().await?;
     // Do not repeat a sampled comparison, because two samples have few keys in common.
     if time.is_zero() || request.sample < 1.0 {

@@ -226,10 +226,9 @@ impl SinkSupervisor {
         if sink.paused.is_some() || progress.verification().is_some() {
             return;
         }
-        let read = move || State::presumed_verification(&sink.config);
-        if let Ok(Some(last)) = tokio::task::spawn_blocking(read).await {
-            progress.inherit_verification(last);
-        }
+        let progress = progress.clone();
+        let load = move || State::show_presumed_verification(&sink.config, &progress);
+        drop(tokio::task::spawn_blocking(load).await);
     }
 
     /// Prepares a worker, or returns `None` if the desired state changes first.

@@ -278,7 +278,7 @@ impl Drop for Watched {
 
 /// Waits until a process that has claimed the sink after this one is delivering it.
 pub(crate) async fn other_process_delivers(record: &Record) {
-    let delivers = |active: Evidence| !active.facts.is_new_worker && active.verdict().is_healthy;
+    let delivers = |active: Evidence| !active.facts.is_new_worker && active.verdict().is_up_to_date;
     loop {
         tokio::time::sleep(2 * TICK).await;
         if record.active().is_some_and(delivers) {

@@ -60,7 +60,9 @@ pub(super) async fn sink_ready(Sink(sink): Sink) -> (StatusCode, String) {
     let problem = match status.stuck {
         Some(trouble) => format!("{}: {}", trouble.code, trouble.text),
         None if !status.is_ready => status.state,
-        None if !verdict.is_healthy && evidence.facts.lag.is_some() => verdict.state.name().into(),
+        None if !verdict.is_up_to_date && evidence.facts.lag.is_some() => {
+            verdict.state.name().into()
+        }
         None => return (StatusCode::OK, "ready\n".into()),
     };
     (StatusCode::SERVICE_UNAVAILABLE, problem + "\n")

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use bytesize::ByteSize;
 use clap::Args;
 use indicatif::{HumanCount, HumanDuration, ProgressBar};
-use mz_sink_admin::recovery::{VerifyOptions, ViewReport};
+use mz_sink_admin::recovery::{MAX_DIFFERENCES, VerifyOptions, ViewReport};
 use mz_sink_compare::verification::Unrepaired;
 use mz_sink_driver::VerifyProgress;
 use mz_sink_message::{command_with, short_command};
@@ -120,11 +120,24 @@ async fn verify_and_repair(target: &mut Target, arguments: &Arguments) -> Result
         return Err(failure
             .advise("check for other writers and duplicate keys, and use --repair to correct it"));
     }
-    let is_complete = repair::repair(target, &views, arguments).await?;
+    repair::confirm_repair(target, &views, arguments)?;
     let rejected = |views: &[ViewReport]| views.iter().map(|view| view.rejected).sum::<u64>();
     let rejected_before = rejected(&views);
-    // The target can have rows that no write replaces, for example without a key.
-    let views = verify(target, arguments).await?;
+    let mut before = views;
+    let (views, is_complete) = loop {
+        let is_complete = repair::repair(target, arguments).await?;
+        // The target can have rows that no write replaces, for example without a key.
+        let after = verify(target, arguments).await?;
+        // One repair has a limited size, so more of them follow for as long as they help.
+        let differing = |views: &[ViewReport]| views.iter().map(repair::differing).sum::<usize>();
+        let was_limited = before
+            .iter()
+            .any(|view| repair::differing(view) > MAX_DIFFERENCES);
+        if !was_limited || is_right(&after) || differing(&after) >= differing(&before) {
+            break (after, is_complete);
+        }
+        before = after;
+    };
     if arguments.json || !is_right(&views) {
         print(&views, arguments)?;
     }
@@ -152,6 +165,8 @@ async fn verify_and_repair(target: &mut Target, arguments: &Arguments) -> Result
         .all(|view| view.is_right || view.awaits_refresh)
     {
         failure.map_message(|message| Unrepaired::AwaitsRefresh.advise(message))
+    } else if arguments.sample < 100.0 {
+        failure.advise("repeat the command without --sample to repair all rows")
     } else if has_triggers(&views) {
         failure.map_message(|message| Unrepaired::Triggers.advise(message))
     } else {

@@ -101,6 +101,7 @@ pub(super) struct ProgressState {
     pub(super) clock_skew_ms: i64,
     pub(super) verification: Option<Arc<Verification>>,
     pub(super) is_verification_disabled: bool,
+    pub(super) verification_file: Option<super::verification::ResultFile>,
     pub(super) subscribed_objects: Vec<ResolvedObject>,
     last_error: Option<Failed>,
     margins: BTreeMap<String, Margin>,

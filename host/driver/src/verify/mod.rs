@@ -9,6 +9,7 @@
 mod columns;
 mod failure;
 mod overlap;
+mod partitions;
 mod parts;
 mod record;
 mod retry;
@@ -19,6 +20,7 @@ use std::path::PathBuf;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
+use mz_sink_compare::verification::MAX_REPAIRS;
 use mz_sink_compare::{Counts, Difference, Form, PageError, Rejections};
 use mz_sink_protocol::checkpoint::Checkpoint;
 use mz_sink_protocol::dead_letter::Entry;
@@ -99,6 +101,9 @@ pub struct VerifyLimits {
     /// Whether the target is shared, so that other writers' rows are counted but not reported as
     /// differences.
     pub shares_target: bool,
+    /// Whether to ignore what the application does on purpose: extra rows in a table that the sink
+    /// has not created, and the columns that triggers set.
+    pub ignores_application: bool,
 }
 
 /// The number of rows that a comparison has read so far, including rows outside the sample.
@@ -327,6 +332,18 @@ async fn compare_view<S: Source>(
             form => form?,
         },
     };
+    let influences = form.influences().clone();
+    let ignores_columns = limits.ignores_application && !influences.trigger_columns.is_empty();
+    if ignores_columns {
+        let is_key = |name: &String| view.key.iter().any(|at| view.columns[*at].name == *name);
+        let mut ignored = influences.trigger_columns;
+        ignored.retain(|name| !(form.has_key() && is_key(name)));
+        ignored.extend_from_slice(form.left_out());
+        form = without(&ignored)?;
+    }
+    // A cascade can delete a row before its view's delete is committed, which is only a lag.
+    let is_exact = options.is_transactional && !influences.cascades;
+    let is_shared_table = sink.hooks().shared_views.contains(&view.name);
     let mut frontier = committed(sink, config).await?;
     let sample = Sample::new(options.sample);
     let parts = || Parts::new(options.memory / 4, &options.folder, &sample);
@@ -367,7 +384,7 @@ async fn compare_view<S: Source>(
     let targets = async {
         let of_target = target::read(sink, job, &form, view_rows, of_target).await?;
         // Find a frontier that is above every change that the worker can have written so far.
-        let end = match options.is_transactional {
+        let end = match is_exact {
             true => committed(sink, config).await?,
             false => {
                 if is_held {
@@ -390,7 +407,7 @@ async fn compare_view<S: Source>(
     };
     let views = reading.read(found, &until, caught_up, job.progress);
     let (has_duplicates, ((of_target, columns), end)) = tokio::try_join!(views, targets)?;
-    if is_held && options.is_transactional {
+    if is_held && is_exact {
         crate::look_up::run(side, "ROLLBACK").await?;
     }
     let rejected = crate::disk::blocking(|| (options.rejected)());
@@ -403,26 +420,41 @@ async fn compare_view<S: Source>(
         rows: AtomicU64::new(0),
     };
     let absent = crate::disk::blocking(|| columns.absent(&mut of_view))?;
+    let absent = if ignores_columns { None } else { absent };
     let other_rows = AtomicU64::new(0);
+    let has_other_rows = limits.shares_target || (limits.ignores_application && is_shared_table);
+    // Only listed rows can be recognised as expired.
+    let min_listed = if influences.partitions {
+        MAX_REPAIRS
+    } else {
+        0
+    };
     let listing = Listing {
-        other_rows: limits.shares_target.then_some(&other_rows),
-        max_differences: options.differences,
+        other_rows: has_other_rows.then_some(&other_rows),
+        max_differences: options.differences.max(min_listed),
         omits_values: limits.omits_values,
         merges_duplicates: envelope != config.envelope,
     };
-    let (counts, differences) = crate::disk::blocking(|| {
+    let (mut counts, mut differences) = crate::disk::blocking(|| {
         parts::compare(of_view, of_target, end, &rejected, &expired, listing)
     })?;
-    if let rows @ 1.. = expired.rows.into_inner() {
+    let mut expired_rows = expired.rows.into_inner();
+    if influences.partitions && form.has_key() {
+        expired_rows +=
+            partitions::remove_expired(sink, index as u32, &form, &mut counts, &mut differences)
+                .await?;
+    }
+    differences.truncate(options.differences);
+    if expired_rows > 0 {
         tracing::info!(
             view = view.name,
-            rows,
+            rows = expired_rows,
             "ignoring missing rows that may have expired in the target"
         );
     }
     form.notes.has_older_rows = rejected.has_older_rows();
     form.notes.other_rows = other_rows.into_inner();
-    form.notes.is_shared_table = sink.hooks().shared_views.contains(&view.name);
+    form.notes.is_shared_table = is_shared_table;
     form.notes.awaits_refresh =
         found.awaits_refresh_at(frontier) && !options.is_transactional && !limits.is_leased;
     let verified = Verified {

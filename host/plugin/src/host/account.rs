@@ -11,7 +11,7 @@ use super::Responses;
 use crate::bindings::materialize::sink::log::Level;
 use crate::budget::Budget;
 use crate::failed_call::GuestTrace;
-use crate::findings::{FINDING, FindingLog, SHARED_VIEW};
+use crate::findings::{FINDING, FindingLog, SHARED_VIEW, SUSPICION};
 use crate::interpose::Interposed;
 use crate::limits::{Exceeded, Limit, Limits, Usage};
 use crate::log::{GuestLog, TEXT};
@@ -116,6 +116,9 @@ impl Account {
         let field = |wanted: &str| fields.iter().find(|(name, _)| name == wanted);
         if let Some((_, view)) = field(SHARED_VIEW) {
             return self.findings.add_shared_view(view);
+        }
+        if let Some((_, kind)) = field(SUSPICION) {
+            return self.findings.add_suspicion(kind);
         }
         // A traceback may quote rows, so it is never logged.
         if let Some((_, kind)) = field(TRACEBACK) {

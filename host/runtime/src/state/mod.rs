@@ -381,9 +381,7 @@ impl State {
         // Errors are ignored, because a leftover record is harmless once its files are gone.
         drop(fs::remove_file(&decision.record.path));
         drop(decision.record.set_superseded_by(None));
-        drop(fs::remove_file(
-            decision.record.path.with_extension(verification::EXTENSION),
-        ));
+        verification::remove_files(&decision.record.path);
         drop(fs::remove_file(home.legacy(false).path));
         if store.is_some() && !decision.dead_letters.readable().is_own() {
             ownership::remove_stamp(&self.config);

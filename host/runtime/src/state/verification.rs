@@ -1,41 +1,56 @@
-//! Stores the result of a worker's last comparison beside the sink's record, so that each copy of a
-//! sink has its own result.
+//! Stores the result of the last comparison, and any open suspicion, beside the sink's record, so
+//! that each copy of a sink has its own.
+//!
+//! A suspicion is an empty file. A comparison renames it when it begins and deletes it when it has a
+//! result, so that neither a crash nor an earlier comparison can end a suspicion.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use mz_sink_compare::verification::{Verdict, Verification};
 use mz_sink_config::Config;
+use mz_sink_driver::Progress;
 
 use super::State;
 use super::home::Home;
 use super::record::{self, Record};
 use super::selection::{Selection, as_configured};
 
-pub(super) const EXTENSION: &str = "verified";
+const RESULT: &str = "verified";
+const SUSPICION: &str = "suspect";
+const EXAMINED_SUSPICION: &str = "comparing";
+
+/// Deletes the files of the sink whose record is at `record`.
+pub(super) fn remove_files(record: &Path) {
+    for extension in [RESULT, SUSPICION, EXAMINED_SUSPICION] {
+        drop(fs::remove_file(record.with_extension(extension)));
+    }
+}
 
 fn read(file: &Path) -> Option<Verification> {
     serde_json::from_slice(&fs::read(file).ok()?).ok()
 }
 
 impl State {
-    fn verification_file(&self) -> PathBuf {
+    pub(crate) fn verification_file(&self) -> PathBuf {
         let owner = self.selected().decision.owner;
         let record = Home::read(&self.config).record_file(owner);
-        record.with_extension(EXTENSION)
+        record.with_extension(RESULT)
     }
 
-    /// Reads the last comparison result without loading the component. Returns `None` if
-    /// comparisons are disabled. Does blocking I/O.
-    pub fn presumed_verification(config: &Config) -> Option<Verification> {
+    /// Shows the last comparison result and later ones in `progress`, without loading the component.
+    /// If comparisons are disabled, the last result counts only if it shows damage. Does blocking I/O.
+    pub fn show_presumed_verification(config: &Config, progress: &Progress) {
         // An unset `on_start` counts as enabled, because its default depends on the component.
-        if config.verify.interval.is_none() && config.verify.on_start == Some(false) {
-            return None;
-        }
+        let is_enabled = config.verify.interval.is_some() || config.verify.on_start != Some(false);
         let config = as_configured(config);
         let owner = Selection::presumed(&config).decision.owner;
         let record = Home::read(&config).record_file(owner);
-        read(&record.with_extension(EXTENSION))
+        let file = record.with_extension(RESULT);
+        progress.follow_verification(&file);
+        if let Some(last) = read(&file).filter(|last| is_enabled || last.is_damaged()) {
+            progress.inherit_verification(last);
+        }
     }
 
     /// Reads the last comparison result. A corrupt file counts as missing, which only causes
@@ -49,8 +64,32 @@ impl State {
         record::replace(&self.verification_file(), &serde_json::to_vec(result)?[..])
     }
 
-    /// Deletes the stored result if it reports a problem. Called after a later comparison has found
-    /// no differences. Does blocking I/O.
+    /// Records that the sink doubts its target. Does blocking I/O.
+    pub(crate) fn store_suspicion(&self) -> io::Result<()> {
+        let file = self.verification_file().with_extension(SUSPICION);
+        record::replace(&file, io::empty())
+    }
+
+    /// Returns whether a suspicion awaits the result of a comparison. Does blocking I/O.
+    pub(crate) fn has_suspicion(&self) -> bool {
+        let file = self.verification_file();
+        file.with_extension(SUSPICION).exists() || file.with_extension(EXAMINED_SUSPICION).exists()
+    }
+
+    /// Assigns the stored suspicion, if any, to a full comparison that begins now. Does blocking I/O.
+    pub(crate) fn examine_suspicion(&self) {
+        let file = self.verification_file();
+        let examined = file.with_extension(EXAMINED_SUSPICION);
+        drop(fs::rename(file.with_extension(SUSPICION), examined));
+    }
+
+    /// Ends the examined suspicion, once the comparison's result is stored. Does blocking I/O.
+    pub(crate) fn end_suspicion(&self) {
+        let examined = self.verification_file().with_extension(EXAMINED_SUSPICION);
+        drop(fs::remove_file(examined));
+    }
+
+    /// Deletes the stored result if it reports a problem. Does blocking I/O.
     pub(crate) fn clear_verification_alert(&self) -> io::Result<()> {
         match self
             .verification()

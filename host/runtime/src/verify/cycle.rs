@@ -4,24 +4,28 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use mz_sink_compare::verification::{MAX_REPAIRS, RepairPlan, Unrepaired, Verdict, Verification};
+use mz_sink_compare::verification::{
+    MAX_REPAIRS, RepairEffect, RepairPlan, Unrepaired, Verdict, Verification,
+};
 use mz_sink_config::Config;
 use mz_sink_driver::budget::BudgetShare;
 use mz_sink_driver::{Progress, Verified, VerifyLimits, VerifyProgress};
 use mz_sink_protocol::dead_letter::Entry;
+use mz_sink_replay::read::ReplayOptions;
 use mz_sink_replay::{Replayed, Stays};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::pacing::ReadPacer;
+use super::record::{differing_keys, digest, has_other_rows, set_findings};
 use super::repair::{
     has_no_missing_rows, rows_to_repair, split_deletes, withhold_unsafe_deletes, write_rows,
 };
 use super::settle::{is_right, lasting_differences, settle_time};
-use super::{TOO_LARGE, VerifyRequest, compare_views};
+use super::{Suspicions, TOO_LARGE, VerifyRequest, compare_views};
 use crate::deployment::{Accounting, Deployment, LoadedComponent};
 use crate::last_failure::now_ms;
-use crate::state::{State, address};
+use crate::state::State;
 use crate::{Failure, checkpoints, dead_letters};
 
 /// The minimum history margin for a repair. With less, a worker that pauses for the repair may be
@@ -42,6 +46,9 @@ pub(super) struct Cycle {
     /// Whether the worker's session has already ended, as it has for the comparison after `--once`.
     pub(super) is_stopped: bool,
     pub(super) pacer: Arc<ReadPacer>,
+    pub(super) suspicions: Arc<Suspicions>,
+    /// Whether the worker compares its target at startup or on a schedule, and not only for a reason.
+    pub(super) is_enabled: bool,
 }
 
 /// The worker's state at the start of a round.
@@ -55,6 +62,24 @@ impl Cycle {
     /// Runs one verification round and records its result. Returns false if the round must be
     /// repeated, because the worker's state changed while it ran.
     pub(super) async fn run(&self, max_view_bytes: Option<u64>) -> bool {
+        // A comparison that gives up on large views cannot clear up a suspicion.
+        if max_view_bytes.is_some() || !self.suspicions.is_pending() {
+            return self.run_round(max_view_bytes).await;
+        }
+        self.state.examine_suspicion();
+        self.suspicions.set_pending(false);
+        // A sink reports a suspicion before it commits the batch that the comparison has to see.
+        drop(self.progress.between_batches().await);
+        let is_complete = self.run_round(None).await;
+        if is_complete && self.last().verdict != Verdict::Failed {
+            self.state.end_suspicion();
+        } else {
+            self.suspicions.set_pending(true);
+        }
+        is_complete
+    }
+
+    async fn run_round(&self, max_view_bytes: Option<u64>) -> bool {
         let baseline = Baseline {
             at: Instant::now(),
             epoch: self.epoch(),
@@ -69,7 +94,7 @@ impl Cycle {
                     large_at: result.large_at,
                     ..Verification::default()
                 };
-                set_findings(&mut result, &found, None);
+                set_findings(&mut result, &self.config.sink_id, &found, None);
                 Ok(true)
             }
             Err(error) if error.code() == TOO_LARGE => {
@@ -110,20 +135,12 @@ impl Cycle {
         let withheld = if has_other_rows(&deployment, found) {
             deletes.clear();
             Some(Unrepaired::OtherRows)
-        } else if found.iter().any(has_application_rows) {
-            let is_spared = |entry: &Entry| {
-                let mut views = found.iter().filter(|view| has_application_rows(view));
-                entry.change.op == "delete" && views.any(|view| view.view.name == entry.view)
-            };
-            first.retain(|entry| !is_spared(entry));
-            deletes.retain(|entry| !is_spared(entry));
-            Some(Unrepaired::Referenced)
         } else {
             withhold_unsafe_deletes(&deployment, &mut deletes).await?
         };
         let plan = self.plan(found, &first, &deletes, withheld);
         let refusal = plan.refusal(result);
-        set_findings(result, found, refusal);
+        set_findings(result, &self.config.sink_id, found, refusal);
         if refusal.is_none() || plan.keys.is_empty() {
             result.repaired_keys.clear();
         }
@@ -163,12 +180,15 @@ impl Cycle {
         }
 
         let cause = (!is_right(&later)).then(|| self.cause(found, &later, withheld, must_wait));
-        set_findings(result, &later, cause);
+        set_findings(result, &self.config.sink_id, &later, cause);
         match cause {
             None => result.verdict = Verdict::Repaired,
             // Forget the repaired keys, so that the next round can repair them again once the view
             // has refreshed.
             Some(Unrepaired::AwaitsRefresh) => result.repaired_keys.clear(),
+            Some(Unrepaired::Ineffective | Unrepaired::NotListed) => {
+                result.repair_effect = RepairEffect::Ineffective;
+            }
             Some(_) => {}
         }
         Ok(true)
@@ -209,8 +229,7 @@ impl Cycle {
 
     /// Returns the digests of the keys that differ.
     fn keys(&self, found: &[Verified]) -> HashSet<u64> {
-        let wrong = rows_to_repair(&self.config.sink_id, found).unwrap_or_default();
-        wrong.iter().map(digest).collect()
+        differing_keys(&self.config.sink_id, found)
     }
 
     pub(super) fn epoch(&self) -> u64 {
@@ -220,7 +239,11 @@ impl Cycle {
     /// Loads the stored result of the last comparison. Call this only after the sink is claimed,
     /// because the claim determines which state files belong to it.
     pub(super) fn load(&self) {
+        self.progress
+            .follow_verification(&self.state.verification_file());
+        let is_needed = self.is_enabled || self.is_suspect();
         let stored = self.state.verification();
+        let stored = stored.filter(|stored| is_needed || stored.is_damaged());
         // Under `serve`, keep a newer result that was inherited from the pod that last ran the
         // sink.
         let is_served = self.config.is_served();
@@ -229,6 +252,18 @@ impl Cycle {
         if stored_at >= known.map(|known| known.time) {
             self.progress.set_verification(stored);
         }
+    }
+
+    /// Takes over a suspicion that an earlier worker or a command has stored.
+    pub(super) fn load_suspicion(&self) {
+        if self.state.has_suspicion() {
+            self.suspicions.set_pending(true);
+        }
+    }
+
+    /// Returns whether the sink has a pending or a standing suspicion.
+    pub(super) fn is_suspect(&self) -> bool {
+        self.suspicions.is_pending() || self.suspicions.is_standing()
     }
 
     /// Returns the previous result with its repair count reset, as the starting point for the next
@@ -282,7 +317,8 @@ impl Cycle {
             paused.insert((guard, owner_epoch())).1
         });
         let budget = self.budget.clone();
-        let replayed = write_rows(&self.deployment()?, wrong, false, Some((pause, budget))).await;
+        let options = ReplayOptions::default();
+        let replayed = write_rows(&self.deployment()?, wrong, options, Some((pause, budget))).await;
         let (_guard, epoch) = match paused {
             Some((guard, Some(epoch))) => (guard, epoch),
             Some((_, None)) => return Ok(None),
@@ -322,6 +358,7 @@ impl Cycle {
         limits.max_view_bytes = max_view_bytes;
         limits.budget = Some(self.budget.clone());
         limits.omits_values = true;
+        limits.ignores_application = true;
         limits.is_worker_stopped = self.is_stopped;
         let (deployment, progress) = (self.deployment()?, VerifyProgress::default());
         compare_views(&deployment, &request, limits, self.pacer.clone(), &progress).await
@@ -422,45 +459,8 @@ impl Cycle {
     }
 }
 
-/// Returns whether a comparison has found rows that may belong to another writer.
-pub(super) fn has_other_rows(deployment: &Deployment, found: &[Verified]) -> bool {
-    deployment.has_unknown_writers() && found.iter().any(|view| view.counts.extra > 0)
-}
-
-/// Returns whether a view's table has extra rows that the application may have written.
-fn has_application_rows(view: &Verified) -> bool {
-    view.form.notes.is_shared_table && view.counts.extra > 0
-}
-
 fn has_only_extra(views: &[Verified]) -> bool {
     views
         .iter()
         .all(|view| view.counts.wrong() == view.counts.extra)
-}
-
-pub(super) fn set_findings(
-    result: &mut Verification,
-    views: &[Verified],
-    cause: Option<Unrepaired>,
-) {
-    result.missing = views.iter().map(|view| view.counts.missing).sum();
-    result.extra = views.iter().map(|view| view.counts.extra).sum();
-    result.different = views.iter().map(|view| view.counts.different).sum();
-    result.other_rows = views.iter().map(|view| view.form.notes.other_rows).sum();
-    result.not_compared = views
-        .iter()
-        .flat_map(|view| view.form.left_out())
-        .cloned()
-        .collect();
-    result.verdict = if is_right(views) {
-        result.leftovers.clear();
-        Verdict::Matches
-    } else {
-        Verdict::Differs
-    };
-    result.unrepaired = cause;
-}
-
-fn digest(entry: &Entry) -> u64 {
-    u64::from_be_bytes(address::digest(&entry.key).0)
 }

@@ -7,14 +7,15 @@ use mz_sink_compare::Fault;
 use mz_sink_compare::verification::Unrepaired;
 use mz_sink_driver::budget::BudgetShare;
 use mz_sink_driver::{
-    DeadLetters, PauseWorker, RepairHooks, Verified, VerifyProgress, overlapping_views,
+    DeadLetters, PauseWorker, RepairHooks, Verified, VerifyLimits, VerifyProgress,
+    overlapping_views,
 };
 use mz_sink_message::{Message, short_command};
 use mz_sink_protocol::dead_letter::Entry;
 use mz_sink_replay::read::ReplayOptions;
 use mz_sink_replay::{Replayed, Stays, wrong_row};
 
-use super::{VerifyRequest, compare_settled, failure, keeps_duplicated_keys};
+use super::{VerifyRequest, compare_settled, failure, keeps_duplicated_keys, record};
 use crate::dead_letters::WorkerDeadLetters;
 use crate::{Deployment, Failure, dead_letters};
 
@@ -22,7 +23,11 @@ use crate::{Deployment, Failure, dead_letters};
 ///
 /// # Errors
 /// Returns an error if a view has no key.
-pub fn rows_to_repair(sink_id: &str, verified: &[Verified]) -> Result<Vec<Entry>, Failure> {
+pub(super) fn rows_to_repair<'a>(
+    sink_id: &str,
+    verified: impl IntoIterator<Item = &'a Verified>,
+) -> Result<Vec<Entry>, Failure> {
+    let verified = Vec::from_iter(verified);
     if verified.iter().any(|view| !view.form.has_key()) {
         let problem = "rows without a key cannot be repaired individually";
         return Err(Failure::failed("different", problem)
@@ -42,7 +47,7 @@ pub fn rows_to_repair(sink_id: &str, verified: &[Verified]) -> Result<Vec<Entry>
         });
         wrong.collect::<Vec<_>>()
     };
-    Ok(verified.iter().flat_map(of_view).collect())
+    Ok(verified.into_iter().flat_map(of_view).collect())
 }
 
 /// The outcome of [`repair`].
@@ -53,31 +58,52 @@ pub struct Repaired {
     pub left: BTreeMap<String, usize>,
 }
 
-/// Rewrites the `wrong` rows with the values that the views have at the committed frontier.
+/// Rewrites the rows that a comparison has `found` with the values that the views have at the
+/// committed frontier. `is_sampled` means that the comparison has skipped keys.
+///
+/// While a view has more differences than the comparison lists, only such views are repaired. The
+/// caller repeats the repair, and the last one completes all views together.
 ///
 /// # Errors
-/// Returns an error if the rows cannot be read or written, or a leased sink cannot safely delete
-/// the extra rows.
+/// Returns an error if a view has no key, the rows cannot be read or written, or a leased sink cannot
+/// safely delete the extra rows.
 pub async fn repair(
     deployment: &Deployment,
-    wrong: Vec<Entry>,
+    found: &[Verified],
+    is_sampled: bool,
     dry_run: bool,
 ) -> Result<Repaired, Failure> {
+    let has_more = found.iter().any(is_truncated);
+    let views = found.iter().filter(|view| !has_more || is_truncated(view));
+    let wrong = rows_to_repair(&deployment.config.sink_id, views)?;
+    let options = ReplayOptions {
+        is_rehearsal: dry_run,
+        is_partial_repair: is_sampled || has_more,
+        ..ReplayOptions::default()
+    };
     let mut repaired = Repaired {
         written: 0,
         left: BTreeMap::new(),
     };
     let (first, mut deletes) = split_deletes(deployment, wrong);
     let mut withheld = withhold_unsafe_deletes(deployment, &mut deletes).await?;
+    let mut accepted = Vec::new();
     if !first.is_empty() {
-        repaired.write(deployment, first, dry_run).await?;
+        accepted = repaired.write(deployment, first, options).await?;
         if !deletes.is_empty() && !dry_run {
             let (request, progress) = (
                 VerifyRequest::of_all_keys(&deployment.config),
                 VerifyProgress::default(),
             );
-            let later =
-                compare_settled(deployment, &request, &progress, has_no_missing_rows).await?;
+            let limits = VerifyLimits::default();
+            let later = compare_settled(
+                deployment,
+                &request,
+                &limits,
+                &progress,
+                has_no_missing_rows,
+            )
+            .await?;
             // A put may have taken over an extra record, which its former key would still delete.
             let still_wrong = rows_to_repair(&deployment.config.sink_id, &later)?;
             let still_wrong = BTreeSet::from_iter(still_wrong.into_iter().map(|entry| entry.key));
@@ -94,7 +120,11 @@ pub async fn repair(
         }
     }
     if !deletes.is_empty() {
-        repaired.write(deployment, deletes, dry_run).await?;
+        accepted.extend(repaired.write(deployment, deletes, options).await?);
+    }
+    // A sink that reports a suspicion during the write may have skipped rows.
+    if !dry_run && !is_sampled && repaired.left.is_empty() && !deployment.suspicions.is_pending() {
+        record::accepted_repair(deployment.state()?, accepted);
     }
     withheld.map_or(Ok(repaired), |cause| {
         let problem = Message::new("the repair leaves extra rows in the target");
@@ -102,21 +132,31 @@ pub async fn repair(
     })
 }
 
+/// Returns whether a view has more differences than its comparison has listed.
+fn is_truncated(view: &Verified) -> bool {
+    let listed = view.differences.iter();
+    // An extra key can stand for several rows, so only the list's other entries can be counted.
+    let others = listed.filter(|difference| difference.fault != Fault::Extra);
+    view.counts.missing + view.counts.different > others.count() as u64
+}
+
 impl Repaired {
+    /// Writes the rows, and returns the digests of their keys.
     async fn write(
         &mut self,
         deployment: &Deployment,
         wrong: Vec<Entry>,
-        dry_run: bool,
-    ) -> Result<(), Failure> {
-        let replayed = write_rows(deployment, wrong, dry_run, None).await?;
+        options: ReplayOptions,
+    ) -> Result<Vec<u64>, Failure> {
+        let keys = wrong.iter().map(record::digest).collect();
+        let replayed = write_rows(deployment, wrong, options, None).await?;
         for (view, entry) in dead_letters::replayed_entries(&replayed) {
             if let Some(reason) = view.stays(entry) {
                 *self.left.entry(reason.to_string()).or_insert(0) += 1;
             }
         }
         self.written += replayed.iter().map(Replayed::rows_written).sum::<usize>();
-        Ok(())
+        Ok(keys)
     }
 }
 
@@ -164,14 +204,13 @@ pub(super) async fn withhold_unsafe_deletes(
 pub(super) async fn write_rows(
     deployment: &Deployment,
     wrong: Vec<Entry>,
-    dry_run: bool,
+    options: ReplayOptions,
     worker: Option<(PauseWorker<'_>, BudgetShare)>,
 ) -> Result<Vec<Replayed>, Failure> {
     let options = ReplayOptions {
-        is_rehearsal: dry_run,
         selects_keys: true,
         writes_first_rows: keeps_duplicated_keys(deployment),
-        ..ReplayOptions::default()
+        ..options
     };
     let session = deployment.session();
     let letters: Option<Arc<dyn DeadLetters>> = if options.is_rehearsal {

@@ -1,13 +1,19 @@
 //! Schedules a worker's comparisons of its target: concurrently with its session or, under
 //! `--once`, after the session has ended.
+//!
+//! The settings ask for comparisons at startup and at an interval. Whatever they are, a worker also
+//! compares when its sink reports a suspicion, and while damage is on record.
 
 use std::convert::Infallible;
 use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mz_sink_compare::verification::MAX_STARTUP_BYTES;
+use mz_sink_compare::verification::{
+    MAX_STARTUP_BYTES, STANDING_PAUSE, SUSPICION_PAUSE, Verification,
+};
 use mz_sink_driver::Progress;
+use mz_sink_driver::timers::shortened;
 use mz_sink_scheduler::Share;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, oneshot, watch};
@@ -28,7 +34,7 @@ const CONNECTIONS: usize = 2;
 const CONNECTIONS_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The shortest and the longest time between two checks of whether a comparison is due.
-const POLL: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
+const POLL: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(1));
 
 /// How long a worker must run before it counts as caught up, if it always has changes to write.
 const CATCH_UP: Duration = Duration::from_secs(30);
@@ -47,7 +53,7 @@ pub(crate) fn checks_at_start(deployment: &Deployment) -> bool {
     deployment.config.verify.on_start.unwrap_or(by_default)
 }
 
-/// Returns whether a worker compares its target at all, at startup or on a schedule.
+/// Returns whether a worker compares its target without a reason: at startup or on a schedule.
 pub(crate) fn is_enabled(deployment: &Deployment) -> bool {
     deployment.config.verify.interval.is_some() || checks_at_start(deployment)
 }
@@ -68,7 +74,8 @@ pub(crate) struct Verifier {
     cycle: Cycle,
     /// Whether the comparison at startup has yet to run.
     is_starting: bool,
-    has_loaded: bool,
+    /// The epoch for which the stored state was last loaded.
+    loaded_epoch: Option<u64>,
     not_before: Instant,
     /// Allows only one of the tenant's sinks to run a comparison at a time.
     comparison_permits: Arc<Semaphore>,
@@ -76,7 +83,7 @@ pub(crate) struct Verifier {
 }
 
 impl Verifier {
-    /// Creates the verifier, or returns `None` if comparisons are disabled. `sessions` is the
+    /// Creates the verifier, or returns `None` if there can be no comparisons. `sessions` is the
     /// tenant's share of connections.
     pub(crate) fn new(
         deployment: &Deployment,
@@ -90,10 +97,11 @@ impl Verifier {
         // Publish the stored comparison result now, although only claiming the sink confirms that
         // the result is this sink's. A failing worker never claims the sink, and would otherwise
         // show no result.
+        progress.follow_verification(&state.verification_file());
         if let Some(presumed) = state.verification() {
             progress.inherit_verification(presumed);
         }
-        if !is_enabled(deployment) {
+        if !is_enabled(deployment) && !deployment.can_read_back() {
             return Ok(None);
         }
         let spread = config.verify.interval.filter(|_| config.is_served());
@@ -110,9 +118,11 @@ impl Verifier {
                 shutdown: shutdown.clone(),
                 is_stopped: false,
                 pacer: ReadPacer::new(progress.clone(), deployment),
+                suspicions: deployment.suspicions.clone(),
+                is_enabled: is_enabled(deployment),
             },
             is_starting: checks_at_start(deployment),
-            has_loaded: false,
+            loaded_epoch: None,
             not_before: Instant::now() + spread / 1000 * (random_seed() % 1000) as u32,
             comparison_permits,
             sessions,
@@ -142,8 +152,8 @@ impl Verifier {
     /// interrupted it.
     ///
     /// # Errors
-    /// Returns an error if differences remain, unless the configuration has not asked for
-    /// comparisons.
+    /// Returns an error if rows are damaged. If the configuration asks for comparisons, any other
+    /// difference is an error too.
     pub(crate) async fn before_exit(&mut self) -> Result<bool, Failure> {
         (self.cycle.is_stopped, self.not_before) = (true, Instant::now());
         let (progress, limit) = (self.cycle.progress.clone(), self.stop_within());
@@ -159,7 +169,9 @@ impl Verifier {
             _guard = stopped => false,
         };
         let last = self.cycle.last();
-        if is_complete && last.differences() > 0 && self.cycle.config.verify.is_requested() {
+        let is_requested = self.cycle.config.verify.is_requested();
+        let is_wrong = last.has_damaged_rows() || (is_requested && last.differences() > 0);
+        if is_complete && is_wrong {
             return Err(Failure::failed_with("different", last.message()));
         }
         Ok(is_complete)
@@ -173,7 +185,8 @@ impl Verifier {
         let interval = self.cycle.config.verify.interval.unwrap_or(Duration::MAX);
         let poll = (interval / 4).clamp(POLL.0, POLL.1);
         loop {
-            let is_waiting = self.is_starting || !self.has_loaded;
+            let is_loading = self.cycle.is_enabled && self.loaded_epoch.is_none();
+            let is_waiting = self.is_starting || is_loading;
             sleep(if is_waiting { POLL.0 } else { poll }).await;
             if self.has_caught_up() {
                 self.run_if_due().await;
@@ -194,30 +207,65 @@ impl Verifier {
 
     /// Runs a round if one is due. Returns false if the round was invalidated and must be repeated.
     async fn run_if_due(&mut self) -> bool {
-        if !std::mem::replace(&mut self.has_loaded, true) {
-            self.on_thread(async |cycle: Cycle| {
-                cycle.load();
-                true
-            })
-            .await;
-        }
+        self.load().await;
         let (interval, now) = (self.cycle.config.verify.interval, now_ms());
         let last = self.cycle.progress.verification();
-        let is_due = last.as_ref().map_or(interval.is_some(), |last| {
-            // Under `--once`, always recheck known differences, so that the run cannot succeed
-            // while they remain.
-            last.is_due(interval, self.cycle.epoch(), now)
-                || (self.cycle.is_stopped && last.is_wrong())
-        });
-        let is_due = is_due && self.not_before <= Instant::now();
+        let has_reason = self.has_reason(last.as_deref(), now);
+        let is_due = last
+            .as_ref()
+            .map_or(interval.is_some(), |last| self.is_due(last, now));
+        let is_due = is_due && self.cycle.is_enabled && self.not_before <= Instant::now();
         self.is_starting &= !last.is_some_and(|last| last.is_known_large(now));
-        if !is_due && !self.is_starting {
+        if !has_reason && !is_due && !self.is_starting {
             return true;
         }
-        let max_view_bytes = (!is_due || interval.is_none()).then_some(MAX_STARTUP_BYTES);
-        let is_complete = self.run(max_view_bytes).await;
+        let is_unlimited = has_reason || (is_due && interval.is_some());
+        let is_complete = self.run((!is_unlimited).then_some(MAX_STARTUP_BYTES)).await;
         self.is_starting &= !is_complete;
         is_complete
+    }
+
+    /// Loads what others have stored. A command that writes, and so may have stored a suspicion,
+    /// changes the epoch.
+    async fn load(&mut self) {
+        let epoch = self.cycle.epoch();
+        let earlier = self.loaded_epoch.replace(epoch);
+        if earlier == Some(epoch) {
+            return;
+        }
+        self.on_thread(async move |cycle: Cycle| {
+            cycle.load_suspicion();
+            if earlier.is_none() {
+                cycle.load();
+            }
+            true
+        })
+        .await;
+    }
+
+    fn is_due(&self, last: &Verification, now: u64) -> bool {
+        // Under `--once`, always recheck known differences, so that the run cannot succeed while
+        // they remain.
+        last.is_due(self.cycle.config.verify.interval, self.cycle.epoch(), now)
+            || (self.cycle.is_stopped && last.is_wrong())
+    }
+
+    /// Returns whether a suspicion or recorded damage calls for a comparison now.
+    fn has_reason(&self, last: Option<&Verification>, now: u64) -> bool {
+        let cycle = &self.cycle;
+        let Some(last) = last else {
+            return cycle.is_suspect();
+        };
+        let has_paused = |shortest| last.has_paused(shortened(shortest), now);
+        // The exit code of `--once` cannot wait for a pause. Only large views make a run skip the
+        // comparison for a standing suspicion.
+        let is_cheap = last.pause(STANDING_PAUSE) == STANDING_PAUSE;
+        let is_pending =
+            cycle.suspicions.is_pending() && (cycle.is_stopped || has_paused(SUSPICION_PAUSE));
+        let is_standing = cycle.suspicions.is_standing()
+            && ((cycle.is_stopped && is_cheap) || has_paused(STANDING_PAUSE));
+        let is_repeated = (cycle.is_suspect() || last.has_damaged_rows()) && self.is_due(last, now);
+        is_pending || is_standing || is_repeated
     }
 
     async fn run(&self, max_view_bytes: Option<u64>) -> bool {

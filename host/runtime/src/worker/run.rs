@@ -60,7 +60,8 @@ impl Worker {
             progress: &self.progress,
             once: self.once.as_deref(),
             precedes_command: self.precedes_command,
-            verifier,
+            // The command that follows may be the repair, so damage must not fail its catch-up.
+            verifier: verifier.filter(|_| !self.precedes_command),
             spec,
             spill,
             at_start,

@@ -43,7 +43,8 @@ pub struct Executor {
     /// Whether a repair rewrites the rows that the previous comparison found, instead of comparing
     /// again.
     pub keeps_differences: bool,
-    differences: Option<Vec<Verified>>,
+    /// The result of the previous comparison, and whether that one was sampled.
+    differences: Option<(Vec<Verified>, bool)>,
     /// The configuration with the dead letters' location, until they are next updated.
     located: Option<Config>,
     progress: Arc<VerifyProgress>,
@@ -185,7 +186,8 @@ impl Executor {
         let verified = self.compare(&options, max_differences).await?;
         let report = |view| ViewReport::new(view, options.show, options.values);
         let reports = verified.iter().map(report).collect();
-        self.differences = self.keeps_differences.then_some(verified);
+        let is_sampled = options.sample < 100.0;
+        self.differences = self.keeps_differences.then_some((verified, is_sampled));
         Ok(reports)
     }
 
@@ -210,20 +212,19 @@ impl Executor {
     /// # Errors
     /// Returns an error if the comparison or the write fails, or a view has no key.
     pub async fn repair(&mut self, options: RepairOptions) -> Result<RepairReport, Failure> {
-        let verified = match self.differences.take() {
-            Some(verified) => verified,
+        let (verified, is_sampled) = match self.differences.take() {
+            Some(kept) => kept,
             None => {
                 let all_keys = VerifyOptions {
                     view: options.view,
                     ..VerifyOptions::default()
                 };
-                self.compare(&all_keys, MAX_DIFFERENCES).await?
+                (self.compare(&all_keys, MAX_DIFFERENCES).await?, false)
             }
         };
         let deployment = self.deployment().await?;
-        let wrong = verify::rows_to_repair(&deployment.config.sink_id, &verified)?;
         let Repaired { written, left } =
-            verify::repair(&deployment, wrong, options.dry_run).await?;
+            verify::repair(&deployment, &verified, is_sampled, options.dry_run).await?;
         Ok(RepairReport { written, left })
     }
 }

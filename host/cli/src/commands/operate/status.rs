@@ -52,7 +52,7 @@ pub struct Arguments {
     /// and a response can echo the request's path, with any token in it.
     #[arg(long, conflicts_with_all = ["rows", "watch"])]
     failure: bool,
-    /// Make the exit code a health check: 0 if the target is up to date within --max-lag, and otherwise 1.
+    /// Make the exit code a health check: 0 if the target is up to date within --max-lag and has no known damage, and otherwise 1.
     #[arg(long, conflicts_with_all = ["failure", "watch"])]
     check: bool,
     /// With --check, also exit with 1 for a warning, such as dead letters or a refused change.

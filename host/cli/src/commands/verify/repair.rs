@@ -1,6 +1,6 @@
 //! Rewrites the rows that differ in the target.
 
-use mz_sink_admin::recovery::{MAX_DIFFERENCES, RepairOptions, RepairReport, ViewReport};
+use mz_sink_admin::recovery::{RepairOptions, RepairReport, ViewReport};
 use mz_sink_runtime::Failure;
 
 use super::{Arguments, say};
@@ -8,16 +8,18 @@ use crate::commands::confirm::confirm;
 use crate::commands::target::Target;
 use crate::output::one_line;
 
-/// Writes them as the views have them at the committed frontier. Returns whether the target has
-/// accepted all of them, which does not mean that it is right now.
-pub(super) async fn repair(
-    target: &mut Target,
+/// Returns the number of a view's rows that differ.
+pub(super) fn differing(view: &ViewReport) -> usize {
+    (view.missing + view.extra + view.different) as usize
+}
+
+/// Fails unless the operator agrees to the repair of `views`.
+pub(super) fn confirm_repair(
+    target: &Target,
     views: &[ViewReport],
     arguments: &Arguments,
-) -> Result<bool, Failure> {
-    let dry_run = arguments.dry_run;
-    let differing = |view: &ViewReport| (view.missing + view.extra + view.different) as usize;
-    let count = views.iter().map(|it| differing(it).min(MAX_DIFFERENCES));
+) -> Result<(), Failure> {
+    let count = views.iter().map(differing);
     // A server compares again, without sampling.
     let at_least = if arguments.sample < 100.0 && matches!(target, Target::Remote(_)) {
         "at least "
@@ -36,10 +38,18 @@ pub(super) async fn repair(
         counted(count.sum())
     );
     // The repair of a view without a key is refused, so there is nothing to confirm.
-    let is_unprompted = arguments.yes || dry_run || views.iter().any(|view| !view.has_key);
+    let is_unprompted =
+        arguments.yes || arguments.dry_run || views.iter().any(|view| !view.has_key);
     if !confirm(&question, is_unprompted)? {
         return Err(Failure::failed("different", "nothing was repaired"));
     }
+    Ok(())
+}
+
+/// Writes the differing rows as the views have them at the committed frontier. Returns whether the
+/// target has accepted all of them, which does not mean that it is right now.
+pub(super) async fn repair(target: &mut Target, arguments: &Arguments) -> Result<bool, Failure> {
+    let dry_run = arguments.dry_run;
     let view = arguments.view.clone();
     let options = RepairOptions { view, dry_run };
     let RepairReport { written, left } = target.repair(options).await?;

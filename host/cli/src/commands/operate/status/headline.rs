@@ -282,8 +282,10 @@ impl Headline {
 
     /// The result of `--check`. With `is_strict`, a warning fails it too.
     pub(super) fn check(&self, is_strict: bool) -> Result<(), Failure> {
-        let problem = if !self.health.is_healthy {
+        let problem = if !self.verdict.is_up_to_date {
             "the target is not being kept up to date"
+        } else if !self.verdict.is_healthy {
+            "the target differs from its views"
         } else if is_strict && !self.verdict.warnings.is_empty() {
             "the sink needs attention"
         } else {

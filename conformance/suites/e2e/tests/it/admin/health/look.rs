@@ -47,7 +47,7 @@ fn state_in(status: &Ended) -> &str {
 }
 
 impl Look {
-    pub(super) fn agrees(&self, Expected(states, _): Expected) -> bool {
+    pub(super) fn agrees(&self, Expected(states, alert): Expected) -> bool {
         let json: Value = serde_json::from_str(&self.strict.stdout).unwrap_or_default();
         let rows = self
             .sinks
@@ -64,9 +64,10 @@ impl Look {
         .into_iter()
         .chain(rows.iter().copied())
         .chain(self.states.iter().map(String::as_str));
-        let (is_green, is_degraded) = (states == GREEN.0, states == ["degraded"]);
+        let is_green = states == GREEN.0;
+        let is_only_warning = states == ["degraded"] && alert != "MzSinkTargetDiffers";
         all.all(|state| states.contains(&state))
-            && self.check.code == Some(i32::from(!is_green && !is_degraded))
+            && self.check.code == Some(i32::from(!is_green && !is_only_warning))
             && self.strict.code == Some(i32::from(!is_green))
             && self.sinks.code == Some(i32::from(self.has_frozen))
             && rows.len() == self.responding
