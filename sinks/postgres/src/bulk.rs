@@ -69,13 +69,11 @@ impl<'t> BulkWriter<'t> {
         let staged = Staging::create(work, table, view)?.name;
         let key = Vec::from_iter(table.key.iter().map(|at| format!("c{at}"))).join(", ");
         let rows = format!("(SELECT * FROM {staged} ORDER BY {key}) AS n");
-        let upsert = if table.updates_first {
-            let mut statements =
-                table.before_change(0, || Statement::new(format!("{staged} AS n")));
-            statements.push(Statement::new(table.put_from(&rows, 0)));
-            statements
+        let (preparation, upsert) = if table.updates_first {
+            let preparation = table.before_change(0, || Statement::new(format!("{staged} AS n")));
+            (preparation, table.put_from(&rows, 0))
         } else {
-            vec![Statement::new(table.upsert(&rows))]
+            (Vec::new(), table.upsert(&rows))
         };
         let mut buffer = Vec::new();
         let mut next = Some(first);
@@ -99,8 +97,9 @@ impl<'t> BulkWriter<'t> {
                 next = batch.next(PIECE)?;
             }
             stream.write(&binary::END)?;
-            stream.finish()?;
-            work.extend(statements.into_iter().chain(upsert.clone()))?;
+            let puts = stream.finish()?;
+            work.extend(statements.into_iter().chain(preparation.clone()))?;
+            table.push_put(work, Statement::new(&upsert), puts as usize)?;
             work.push(Statement::new(format!("TRUNCATE {staged}")))?;
         }
         work.push(Statement::new(format!("DROP TABLE {staged}")))?;

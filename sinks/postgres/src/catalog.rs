@@ -41,6 +41,8 @@ pub(crate) struct Relation {
     pub cascades: Vec<Cascade>,
     /// Whether it has a foreign key with `ON DELETE CASCADE`.
     pub has_cascading_parent: bool,
+    /// The tables whose deletes and updates change its rows through a foreign key's action.
+    pub acting_parents: Vec<i64>,
     pub files: Files,
     /// The name and the columns of the primary key, or of the constraint that the sink has replaced it by.
     pub primary_key: Option<(String, Vec<String>)>,
@@ -101,6 +103,11 @@ impl Relation {
         self.oid != 0
     }
 
+    pub fn has_default_partition(&self) -> bool {
+        let mut partitions = self.partitions.iter();
+        partitions.any(|partition| partition.bound.ends_with(" DEFAULT"))
+    }
+
     pub fn column(&self, name: &str) -> Option<&Column> {
         self.columns.iter().find(|column| column.name == name)
     }
@@ -134,6 +141,12 @@ pub(crate) struct Trigger {
     pub is_before_insert: bool,
     /// Whether its source suggests that it moves inserts to another table: an `INSERT` leads to `RETURN NULL`.
     pub moves_rows: bool,
+    /// The language of its function.
+    pub language: String,
+    /// The body of its function, or the symbol of a compiled one.
+    pub source: String,
+    /// Its arguments, each followed by `\000`.
+    pub arguments: String,
 }
 
 /// A partition at any level.

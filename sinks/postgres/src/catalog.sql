@@ -29,6 +29,7 @@ SELECT json_build_object(
     SELECT json_build_object('name', conname, 'from', conrelid::bigint, 'to', confrelid::bigint)
     FROM cascades),
   'has_cascading_parent', EXISTS (SELECT FROM actions WHERE conrelid = ANY (family.oids) AND confdeltype = 'c'),
+  'acting_parents', ARRAY(SELECT confrelid::bigint FROM actions WHERE conrelid = ANY (family.oids)),
   'files', (SELECT coalesce(json_object_agg(relname, relfilenode::bigint ORDER BY oid), '{}')
     FROM pg_catalog.pg_class WHERE oid IN (TABLE tree) AND relkind = 'r'),
   'primary_key', (
@@ -107,8 +108,11 @@ SELECT json_build_object(
     SELECT json_build_object(
       'name', tgname, 'is_before', bool_or(tgtype & 2 <> 0), 'is_before_insert', bool_or(tgtype & 6 = 6),
       'moves_rows', bool_or(tgtype & 6 = 6 AND prosrc ~*
-        'insert[[:space:]]+into((?![[:<:]](return|then)[[:>:]]).)*return[[:space:]]+null'))
+        'insert[[:space:]]+into((?![[:<:]](return|then)[[:>:]]).)*return[[:space:]]+null'),
+      'language', min(lanname::text), 'source', min(prosrc),
+      'arguments', min(encode(tgargs, 'escape')))
     FROM pg_catalog.pg_trigger JOIN pg_catalog.pg_proc f ON f.oid = tgfoid
+    JOIN pg_catalog.pg_language l ON l.oid = prolang
     WHERE tgrelid IN (TABLE tree) AND tgtype & 1 <> 0 AND tgtype & 20 <> 0 AND tgenabled <> 'D'
       -- The trigger of TimescaleDB never sees a row that is inserted in the normal way.
       AND NOT tgisinternal AND tgname <> 'ts_insert_blocker'

@@ -2,15 +2,16 @@
 //!
 //! Each transaction compares a fingerprint of the catalog. An altered table is checked again as at the
 //! start. One that has lost its rows needs a snapshot, and a marker in the checkpoint table keeps a
-//! restart from forgetting that.
+//! restart from forgetting that. One that only may have lost rows is a [suspicion](crate::suspicion).
 
 use std::collections::BTreeSet;
 
 use mz_sink_guest::postgres::{Postgres, Transaction};
-use mz_sink_guest::{Error, Info, Log, Result};
+use mz_sink_guest::{Error, Info, Level, Log, Result};
 
 use crate::catalog::{Column, Partition, Relation};
 use crate::finding::{self, Finding};
+use crate::occupancy::Loss;
 use crate::refusal::table_changed;
 use crate::sink::{TableSink, new_tables};
 use crate::table::Table;
@@ -27,15 +28,19 @@ impl<H: Postgres + Log> TableSink<H> {
                 dropped = Some(table);
                 continue;
             };
-            if self.track_partitions(old, &mut new)
-                || has_lost_data(table, old, &new)
-                || self.is_emptied(table, &new)?
-            {
+            if self.track_partitions(old, &mut new) || has_lost_data(table, old, &new) {
                 self.recreated.insert(view);
+            } else {
+                let condition = self.condition(table, &new)?;
+                self.recreated
+                    .extend((condition.loss == Loss::Total).then_some(view));
+                self.pruned.extend(condition.is_pruned.then_some(view));
+                self.is_suspect |= condition.loss == Loss::Suspected;
             }
             if new.fingerprint != old.fingerprint && new.missing_privileges.is_empty() {
                 let message = "a table was altered while the sink was running; checking it again";
-                self.warn(message, &[("table", &table.sql)]);
+                self.host
+                    .log(Level::Info, message, &[("table", &table.sql)]);
             }
             relations.push(new);
         }
@@ -55,6 +60,7 @@ impl<H: Postgres + Log> TableSink<H> {
             finding::first(fit::missing_grant("missing-privilege", &table.sql, found))?;
         }
         let adopted = self.adopt(new_tables(&self.config, &self.views)?, relations, &[]);
+        self.report_standing_suspicion();
         match adopted.and_then(|()| self.missing.clone().map_or(Ok(()), Err)) {
             Err(Error::Permanent(failure)) => Err(table_changed(&failure.message)),
             other => other,
@@ -73,9 +79,9 @@ impl<H: Postgres + Log> TableSink<H> {
                 continue;
             }
             if old.family.contains(&gone.oid) {
-                let message = "a partition was dropped or detached; if the view still has its rows, \
-                               restore them with `mz-wasm-sink resnapshot`";
-                self.warn(message, &[("partition", &gone.name)]);
+                let message = "a partition was dropped or detached, so its rows count as expired";
+                self.host
+                    .log(Level::Info, message, &[("partition", &gone.name)]);
             }
             removed.push(gone.clone());
         }
@@ -84,24 +90,30 @@ impl<H: Postgres + Log> TableSink<H> {
     }
 
     /// Finds the tables that have a marker, that have lost their column for soft deletes, or that others
-    /// have emptied.
+    /// have emptied. Also notes lesser changes.
     pub(crate) fn find_recreated(&mut self) -> Result {
         let mut recreated = BTreeSet::new();
         for (view, (table, found)) in self.tables.iter().zip(&self.relations).enumerate() {
             let marker = self.checkpoint.marker(&table.name);
-            if found.exists()
-                && (found.lost_soft_delete_column().is_some()
-                    || self.run(self.checkpoint.read_row(&marker))?.affected > 0
-                    || self.is_emptied(table, found)?)
+            if !found.exists() {
+                continue;
+            }
+            let condition = self.condition(table, found)?;
+            if condition.loss == Loss::Total
+                || found.lost_soft_delete_column().is_some()
+                || self.run(self.checkpoint.read_row(&marker))?.affected > 0
             {
                 recreated.insert(view);
+            } else {
+                self.is_suspect |= condition.loss == Loss::Suspected;
             }
+            self.pruned.extend(condition.is_pruned.then_some(view));
         }
         self.recreated = recreated;
         Ok(())
     }
 
-    /// Removes the markers of the tables that a repair has filled. A repair cannot see that embeddings are
+    /// Removes the markers of the tables that a complete repair has filled. A repair cannot see that embeddings are
     /// missing from rows that are there.
     pub(crate) fn unmark_repaired<T: Transaction>(
         &self,

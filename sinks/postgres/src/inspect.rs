@@ -36,7 +36,6 @@ impl<H: Postgres + Log> TableSink<H> {
             self.report(&self.warnings(table, found)?);
         }
         self.report(&self.missing_temporary()?);
-        self.report(&self.missing_occupancy()?);
         Ok(())
     }
 

@@ -39,6 +39,7 @@ mod fit;
 mod foreign_keys;
 mod form;
 mod former;
+mod influences;
 mod inspect;
 mod json;
 mod key_set;
@@ -64,7 +65,9 @@ mod soft_delete;
 mod soft_delete_record;
 mod staging;
 mod statements;
+mod suspicion;
 mod table;
+mod trigger_source;
 mod validate;
 mod work;
 

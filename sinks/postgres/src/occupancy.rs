@@ -3,15 +3,14 @@
 //!
 //! The record is in the checkpoint's row, because readers expect one row for each sink. It counts only while
 //! `recorded_at` equals `committed_at`, which a commit of an earlier release ends. If the checkpoint table
-//! cannot get the columns, only a running worker has a record.
+//! cannot get the columns, only a running worker has a record, and the sink has a standing suspicion.
 
 use std::collections::BTreeMap;
 
 use mz_sink_guest::postgres::{Postgres, Statement, Transaction};
-use mz_sink_guest::{Error, Log, Result};
+use mz_sink_guest::{Error, Info, Level, Log, Result};
 
 use crate::catalog::{self, Files, Relation};
-use crate::finding::Finding;
 use crate::lookup::{RESTORE, by_key};
 use crate::sink::TableSink;
 use crate::table::Table;
@@ -23,6 +22,28 @@ pub(crate) type Occupancy = BTreeMap<String, Files>;
 
 /// The columns of the checkpoint table that hold the record.
 pub(crate) const COLUMNS: [&str; 2] = ["tables_with_rows jsonb", "recorded_at timestamptz"];
+
+/// The entry among a table's files that records a removed partition, until the next snapshot.
+const REMOVED_PARTITION: &str = "";
+
+/// What the record shows about the rows of a table.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Loss {
+    #[default]
+    None,
+    /// Only a comparison can tell whether rows are missing.
+    Suspected,
+    /// The table has lost all the rows that it had at the last commit.
+    Total,
+}
+
+/// How a table has changed since the last commit.
+#[derive(Default)]
+pub(crate) struct Condition {
+    pub loss: Loss,
+    /// Whether a partition was removed since the last snapshot, and a default partition covers its keys.
+    pub is_pruned: bool,
+}
 
 /// How many rows of an archive are searched for an unmarked one in key order, before all of them are.
 const MAX_PROBED_ROWS: u32 = 100;
@@ -54,9 +75,9 @@ impl<H: Postgres + Log> TableSink<H> {
         if self.unrecorded_writes.is_power_of_two() && self.may_add_columns()? {
             match self.create(&["SET LOCAL lock_timeout = 200".into(), self.add_columns()]) {
                 Ok(()) => self.checkpoint.has_occupancy = true,
-                Err(error) => self.warn(
-                    "the checkpoint table did not get its new columns, so the sink may not stop for an \
-                     emptied table; a later commit tries again",
+                Err(error) => self.host.log(
+                    Level::Info,
+                    "the checkpoint table did not get its new columns; a later commit tries again",
                     &[("error", &error.to_string())],
                 ),
             }
@@ -64,23 +85,15 @@ impl<H: Postgres + Log> TableSink<H> {
         Ok(())
     }
 
-    /// The warning for a checkpoint table that will not get the columns.
-    pub(crate) fn missing_occupancy(&self) -> Result<Option<Finding>> {
-        let is_missing = !self.checkpoint.has_occupancy && !self.may_add_columns()?;
-        Ok(is_missing.then(|| {
-            Finding::warning(format!(
-                "the sink may not stop for an emptied table, because its checkpoint table lacks columns; \
-                 on any subscribers first, and as the table's owner, run {}",
-                self.add_columns()
-            ))
-        }))
+    /// Whether the checkpoint table lacks the columns, and will not get them.
+    pub(crate) fn lacks_occupancy(&self) -> Result<bool> {
+        Ok(!self.checkpoint.has_occupancy && !self.may_add_columns()?)
     }
 
-    /// Whether a table has lost all the rows that it had at the last commit. Only warns if it may have lost
-    /// some, or if they may have been meant to go. False if the role cannot see all rows.
-    pub(crate) fn is_emptied(&self, table: &Table, found: &Relation) -> Result<bool> {
+    /// Compares a table with the record. Finds nothing if the role cannot see all rows.
+    pub(crate) fn condition(&self, table: &Table, found: &Relation) -> Result<Condition> {
         if found.has_row_security || !found.missing_privileges.is_empty() {
-            return Ok(false);
+            return Ok(Condition::default());
         }
         let stored = if self.checkpoint.has_occupancy {
             "CASE recorded_at WHEN committed_at THEN tables_with_rows END"
@@ -97,34 +110,29 @@ impl<H: Postgres + Log> TableSink<H> {
         let remembered = self.occupancy.as_ref().map(|(_, tables)| tables);
         let record = stored.as_ref().or(remembered);
         let Some(old) = record.map_or(Some(&found.files), |record| record.get(&table.name)) else {
-            return Ok(false);
+            return Ok(Condition::default());
         };
         let is_replaced =
-            |name: &&String| found.files.get(*name).is_some_and(|new| *new != old[*name]);
-        let replaced = old.keys().find(is_replaced);
+            (old.iter()).any(|(name, file)| found.files.get(name).is_some_and(|new| new != file));
+        let lacks_partition = old.keys().any(|name| !found.files.contains_key(name));
         // Rows are meant to go with their partition, or with their parent in another table.
-        let may_expire =
-            found.has_cascading_parent || old.keys().any(|name| !found.files.contains_key(name));
-        if is_empty && record.is_some() && (replaced.is_some() || !may_expire) {
-            return Ok(true);
-        }
-        let problem = match replaced {
-            Some(_) => "a table or partition may have been truncated",
-            None if is_empty => "a table is empty, and may have lost its rows",
-            None => return Ok(false),
+        let may_expire = found.has_cascading_parent || lacks_partition;
+        let loss = if is_empty && record.is_some() && (is_replaced || !may_expire) {
+            Loss::Total
+        } else if is_empty || is_replaced {
+            Loss::Suspected
+        } else {
+            Loss::None
         };
-        let message = format!(
-            "{problem}; if it lacks rows of the view, restore them with `mz-wasm-sink resnapshot`"
-        );
-        let name = replaced.unwrap_or(&table.name);
-        self.warn(&message, &[("table", name)]);
-        Ok(false)
+        let is_pruned = lacks_partition && found.has_default_partition();
+        Ok(Condition { loss, is_pruned })
     }
 
     /// Updates the record at the end of a write with data, and returns it.
     pub(crate) fn record_occupancy<T: Transaction>(
         &self,
         work: &mut Work<T>,
+        info: &Info,
     ) -> Result<Occupancy, Stop> {
         let last = self.occupancy.as_ref().map(|(_, tables)| tables);
         let (mut filled, mut probes) = (Vec::new(), Vec::new());
@@ -132,7 +140,10 @@ impl<H: Postgres + Log> TableSink<H> {
             // A stored row proves nothing if a later change can count it down, or a trigger can delete it.
             let keeps_rows = !table.is_counted && !table.has_triggers;
             match (work.changed.get(&view), last) {
-                (None, Some(last)) => filled.push(last.contains_key(&table.name).then_some(view)),
+                (None, Some(last)) => {
+                    let mut files = last.get(&table.name).into_iter().flat_map(Files::keys);
+                    filled.push(files.any(|name| name != REMOVED_PARTITION).then_some(view));
+                }
                 (Some(true), _) if keeps_rows => filled.push(Some(view)),
                 _ => probes.push(format!(
                     "CASE WHEN {} THEN {view} END",
@@ -155,6 +166,12 @@ impl<H: Postgres + Log> TableSink<H> {
                 files = json::parse::<Relation>(&work.run(look)?)?.files;
             }
             record.insert(table.name.clone(), files);
+        }
+        for view in &self.pruned {
+            if !info.snapshot_of.contains(&(*view as u32)) {
+                let files = record.entry(self.tables[*view].name.clone()).or_default();
+                files.insert(REMOVED_PARTITION.into(), 0);
+            }
         }
         if self.checkpoint.has_occupancy && (self.unrecorded_writes > 0 || last != Some(&record)) {
             let update = self.checkpoint.statement(format!(

@@ -107,6 +107,7 @@ impl<H: Postgres + Log> TableSink<H> {
                 .iter()
                 .any(|former| former.name == view.name && !former.is_current(view));
             let mut findings = fit::check(table, view, found);
+            table.may_skip_rows = found.triggers.iter().any(|trigger| trigger.is_before);
             let lacks_columns = |finding: &Finding| finding.severity == Severity::MissingColumns;
             if findings.first().is_none_or(lacks_columns) {
                 findings.splice(..0, self.conversion_findings(table)?);

@@ -9,6 +9,7 @@ use serde_json::{Map, json};
 
 use crate::conversion::Conversion;
 use crate::form::Form;
+use crate::influences::MissingRows;
 use crate::lookup::IS_NULL;
 use crate::record::{self, Field};
 use crate::sink::TableSink;
@@ -60,6 +61,9 @@ impl<H: Postgres + Log> ReadBack for TableSink<H> {
         let no_view = || Error::permanent("no-view", format!("there is no view {view}"));
         self.tables.get(view).ok_or_else(no_view)?;
         self.missing.clone().map_or(Ok(()), Err)?;
+        if let Some(Ok(missing)) = after.map(serde_json::from_slice::<MissingRows>) {
+            return self.expired_rows(view, &missing);
+        }
         let after: Option<Position> = after.map(serde_json::from_slice).transpose()?;
         let (mut limit, mut omits_values) = (max.clamp(1, MOST_ROWS), false);
         let found = loop {
@@ -171,10 +175,8 @@ impl<H: Postgres + Log> TableSink<H> {
                 _ => value.text().map(str::to_owned),
             }))
         };
-        let triggers = self.relations[view].triggers.iter();
-        let triggers = triggers.filter(|trigger| trigger.is_before);
-        let triggers = Vec::from_iter(triggers.map(|trigger| &trigger.name));
-        let mut annotations = self.annotations(view, &triggers);
+        let declarations = self.declarations(view);
+        let mut annotations = self.annotations(view, &declarations);
         let (mut json, mut room, mut next) = (b"[".to_vec(), u64::from(limit), None);
         let mut values = Vec::new();
         let mut records = records(found);
@@ -228,9 +230,9 @@ impl<H: Postgres + Log> TableSink<H> {
             });
         }
         let next = next.as_ref().map(serde_json::to_vec).transpose()?;
-        if after.is_none() && json.len() == 1 && !triggers.is_empty() {
-            // A trigger may have skipped every row, so that no row can carry the names.
-            json.extend(json!({ "mz:triggers": triggers }).to_string().bytes());
+        if after.is_none() && json.len() == 1 && !declarations.is_empty() {
+            // The table may have lost every row, so that no row can carry the declarations.
+            json.extend(serde_json::to_vec(&declarations)?);
         }
         json.pop_if(|last| *last == b',');
         json.push(b']');
@@ -239,9 +241,25 @@ impl<H: Postgres + Log> TableSink<H> {
         Ok(Page { rows, next })
     }
 
+    /// The members that `verify` needs even for an empty table.
+    fn declarations(&self, view: usize) -> Map<String, serde_json::Value> {
+        let mut declarations = Map::new();
+        let triggers = self.relations[view].triggers.iter();
+        let triggers = triggers.filter(|trigger| trigger.is_before);
+        let triggers = Vec::from_iter(triggers.map(|trigger| trigger.name.as_str()));
+        if !triggers.is_empty() {
+            declarations.insert("mz:triggers".into(), triggers.into());
+        }
+        let influences = self.influences(view);
+        if !influences.is_empty() {
+            declarations.insert("mz:influences".into(), influences.into());
+        }
+        declarations
+    }
+
     /// The members that begin a page's first row, each with its comma. They tell `verify` how the stored
     /// rows may differ from those of the view.
-    fn annotations(&self, view: usize, triggers: &[&String]) -> Vec<u8> {
+    fn annotations(&self, view: usize, declarations: &Map<String, serde_json::Value>) -> Vec<u8> {
         let (table, mut all) = (&self.tables[view], Map::new());
         for (column, of_view) in table.columns.iter().zip(&self.views[view].columns) {
             let nul = (table.replaces_nul && !column.form.is_plain()).then_some("replace-nul");
@@ -258,8 +276,8 @@ impl<H: Postgres + Log> TableSink<H> {
         } else {
             r#""mz:rejected":"absent","#
         });
-        if !triggers.is_empty() {
-            members += &format!("\"mz:triggers\":{},", json!(triggers));
+        for (name, value) in declarations {
+            members += &format!("\"{name}\":{value},");
         }
         if !all.is_empty() {
             members += &format!("\"{NORMALIZE}\":{},", json!(all));

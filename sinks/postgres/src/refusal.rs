@@ -75,22 +75,18 @@ fn lacks_partition(refusal: &Refusal) -> bool {
     refusal.code == "23514" && refusal.constraint.is_none() && refusal.table.is_some()
 }
 
-/// Handles rows of which a trigger has skipped one. A filter only causes a warning. A row that is moved to
+/// Handles rows of which a trigger has skipped one. A filter causes a comparison. A row that is moved to
 /// another table is refused, because every snapshot would move it again.
 pub(crate) fn skipped<T>(work: &mut Work<T>, table: &Table) -> Result<(), Stop> {
-    let (name, triggers) = (&table.sql, &table.insert_triggers);
-    let message = format!("one of the triggers {triggers:?}, which has skipped its insert");
     if table.moves_rows {
+        let triggers = &table.insert_triggers;
         return Err(Stop::Refused(Refusal {
             code: SKIPPED.into(),
-            message,
+            message: format!("one of the triggers {triggers:?}, which has skipped its insert"),
             ..Refusal::default()
         }));
     }
-    work.warnings.insert(format!(
-        "a row is missing in the table {name} because of {message}; filter such rows in the view instead, \
-         because every snapshot and repair inserts them again"
-    ));
+    work.is_incomplete = true;
     Ok(())
 }
 

@@ -37,6 +37,10 @@ pub struct TableSink<H> {
     pub(crate) relations: Vec<Relation>,
     /// The views whose tables have lost their data and need a snapshot.
     pub(crate) recreated: BTreeSet<usize>,
+    /// Whether a table may have lost rows, and the host has yet to learn that.
+    pub(crate) is_suspect: bool,
+    /// The views whose tables are [pruned](crate::occupancy::Condition::is_pruned).
+    pub(crate) pruned: BTreeSet<usize>,
     pub(crate) checkpoint: Checkpoint,
     /// Why no rows can be written, unless a snapshot changes the tables or the host leaves columns out.
     pub(crate) missing: Option<Error>,
@@ -55,8 +59,6 @@ pub struct TableSink<H> {
     pub(crate) unrecorded_writes: u64,
     /// Whether the server has refused a [bulk] write, so that this instance attempts no more.
     avoids_bulk: bool,
-    /// The [warnings](Work::warnings) that this instance has logged.
-    warned: BTreeSet<String>,
 }
 
 impl<H: Postgres + Log> Sink for TableSink<H> {
@@ -91,6 +93,8 @@ impl<H: Postgres + Log> Sink for TableSink<H> {
             tables: Vec::new(),
             relations: Vec::new(),
             recreated: BTreeSet::new(),
+            is_suspect: false,
+            pruned: BTreeSet::new(),
             missing: None,
             obstacle: None,
             postponed: None,
@@ -99,7 +103,6 @@ impl<H: Postgres + Log> Sink for TableSink<H> {
             occupancy: None,
             unrecorded_writes: 0,
             avoids_bulk: false,
-            warned: BTreeSet::new(),
         };
         let stored = sink.prepare(tables).inspect_err(|error| {
             if let Error::Permanent(_) = error {
@@ -107,6 +110,7 @@ impl<H: Postgres + Log> Sink for TableSink<H> {
             }
         })?;
         sink.report_shared_tables();
+        sink.report_standing_suspicion();
         let gone = (0..sink.views.len())
             .find(|at| !sink.relations[*at].exists() && sink.is_current(*at, stored.as_deref()))
             .map(|at| prepare::gone(&sink.tables[at]));
@@ -218,8 +222,9 @@ impl<H: Postgres + Log> TableSink<H> {
             match self.write_once(batch, expected, next, &claims, removals.as_ref()) {
                 Ok(()) => {
                     self.has_altered = removals.is_some() || !claims.is_empty();
-                    self.recreated
-                        .retain(|view| !info.snapshot_of.contains(&(*view as u32)));
+                    let is_kept = |view: &usize| !info.snapshot_of.contains(&(*view as u32));
+                    self.recreated.retain(is_kept);
+                    self.pruned.retain(is_kept);
                     return Ok(());
                 }
                 Err(Stop::Error(error)) => return Err(error),
@@ -315,12 +320,15 @@ impl<H: Postgres + Log> TableSink<H> {
         next: &str,
     ) -> Result<(), Stop> {
         let record = if ownership::has_data(info) {
-            Some(self.record_occupancy(&mut work)?)
+            Some(self.record_occupancy(&mut work, info)?)
         } else {
             self.occupancy.clone().map(|(_, tables)| tables)
         };
         self.unmark_repaired(&mut work, next)?;
-        let warnings = std::mem::take(&mut work.warnings);
+        if work.has_skipped_rows()? || self.is_suspect {
+            self.report_suspicion();
+            self.is_suspect = false;
+        }
         let unmatched = std::mem::take(&mut work.unmatched);
         work.commit()?;
         for (table, rows) in unmatched {
@@ -333,10 +341,6 @@ impl<H: Postgres + Log> TableSink<H> {
         if self.checkpoint.has_occupancy && ownership::has_data(info) {
             self.unrecorded_writes = 0;
         }
-        for warning in warnings.difference(&self.warned) {
-            self.warn(warning, &[]);
-        }
-        self.warned.extend(warnings);
         if blocked.rows > 0 {
             let text = "keeping stale rows: they were deleted from their views, but other rows of the \
                         sink still reference them";

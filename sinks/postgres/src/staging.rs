@@ -15,7 +15,7 @@ use crate::lookup::{RESTORE, by_hash};
 use crate::rejected::reject;
 use crate::table::Table;
 use crate::work::{Stop, Work};
-use crate::{refusal, validate};
+use crate::{json, refusal, validate};
 
 /// Most bytes of rows pulled at once. The server waits while the next piece is pulled.
 pub(crate) const PIECE: u32 = 512 << 10;
@@ -248,10 +248,20 @@ impl<'t> Staging<'t> {
         // `*<>` compares the stored bytes of records: 0 and -0 differ, and so do 1 month and 30 days.
         let (old, new) = (old.join(", "), new.join(", "));
         for matches in joins.iter().filter(|_| !set.is_empty()) {
-            let update = format!(
-                "UPDATE {own_rows} AS t SET {set} FROM {name} AS n WHERE {matches} AND {RESTORE} AND ROW({old})::record *<> ROW({new})::record"
-            );
-            work.extend([by_hash(), Statement::new(update)])?;
+            let differs =
+                format!("{matches} AND {RESTORE} AND ROW({old})::record *<> ROW({new})::record");
+            let update =
+                format!("UPDATE {own_rows} AS t SET {set} FROM {name} AS n WHERE {differs}");
+            if !table.may_skip_rows {
+                work.extend([by_hash(), Statement::new(update)])?;
+                continue;
+            }
+            let count =
+                format!("SELECT count(*)::text FROM {own_rows} AS t, {name} AS n WHERE {differs}");
+            work.push(by_hash())?;
+            let expected = json::parse(&work.run(Statement::new(count))?)?;
+            work.push(by_hash())?;
+            work.push_counted(Statement::new(update), expected)?;
         }
         let is_new = table.lacks_key(&format!("{} AS t", table.own_rows));
         let new = format!("{name} AS n WHERE {is_new} AND {RESTORE}");

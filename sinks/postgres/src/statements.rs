@@ -24,7 +24,7 @@ use crate::work::{Stop, Work};
 const MAX_MERGED_ROWS: usize = 1000;
 
 impl Table {
-    /// Inserts rows, and updates those that are there. Detects an insert that a trigger has [skipped](refusal::skipped).
+    /// Inserts rows, and updates those that are there. Detects a row that a trigger has skipped.
     pub fn put<T: Transaction>(
         &self,
         work: &mut Work<T>,
@@ -35,7 +35,7 @@ impl Table {
         if !self.updates_first && !rows.is_empty() {
             let mut put = all(rows);
             put.sql = self.upsert(&put.sql);
-            return work.push(put);
+            return self.push_put(work, put, rows.len());
         }
         let max_rows = if self.merges {
             MAX_MERGED_ROWS
@@ -48,9 +48,10 @@ impl Table {
                 let mut put = all(rows);
                 put.sql = self.put_from(&put.sql, nulls);
                 if self.insert_triggers.is_empty() {
-                    work.push(put)?;
+                    self.push_put(work, put, rows.len())?;
                 } else if work.run(put)?.affected < rows.len() as u64 {
-                    // A trigger may also have skipped an update that would change nothing.
+                    work.is_incomplete |= self.counts_updates();
+                    // Only a skipped insert can have moved its row to another table.
                     let Statement { sql, params } = self.keys(chunk, rows);
                     let sql = format!("SELECT FROM {sql} WHERE {} LIMIT 1", self.is_absent(nulls));
                     work.push(by_key())?;
@@ -61,6 +62,26 @@ impl Table {
             }
         }
         Ok(())
+    }
+
+    /// Adds a statement that inserts or updates so many `rows`.
+    pub fn push_put<T: Transaction>(
+        &self,
+        work: &mut Work<T>,
+        put: Statement,
+        rows: usize,
+    ) -> Result<(), Stop> {
+        if self.counts_updates() {
+            work.push_counted(put, rows as u64)
+        } else {
+            work.push(put)
+        }
+    }
+
+    /// Whether a put that affects fewer rows than it has shows that a trigger has skipped one. A table
+    /// with nothing to update leaves its existing rows alone.
+    fn counts_updates(&self) -> bool {
+        self.may_skip_rows && !self.assignments(|_| String::new()).is_empty()
     }
 
     /// The condition that the table lacks the key of a row `n`. The lock waits for a concurrent delete,
@@ -105,9 +126,16 @@ impl Table {
             "changed AS n FULL JOIN updated USING (place) \
              WHERE CASE WHEN updated.place IS NULL THEN {is_new} END ORDER BY n.place"
         ));
-        format!(
+        let with = format!(
             "WITH changed AS (SELECT *, row_number() OVER () AS place FROM {rows} WHERE {RESTORE}), \
-             updated AS (UPDATE {table} AS t SET {set} FROM changed AS n WHERE {matches} RETURNING n.place) {insert}"
+             updated AS (UPDATE {table} AS t SET {set} FROM changed AS n WHERE {matches} RETURNING n.place)"
+        );
+        if !self.may_skip_rows {
+            return format!("{with} {insert}");
+        }
+        // An INSERT would count only its own rows.
+        format!(
+            "{with}, inserted AS ({insert} RETURNING 1) SELECT FROM inserted UNION ALL SELECT FROM updated"
         )
     }
 

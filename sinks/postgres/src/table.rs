@@ -44,6 +44,8 @@ pub(crate) struct Table {
     pub updates_first: bool,
     /// Whether the table has row triggers, which may skip an update.
     pub has_triggers: bool,
+    /// Whether one of those triggers runs before its row is written, as it must to skip the row.
+    pub may_skip_rows: bool,
     /// The names of the row triggers that run before an insert, and may skip it.
     pub insert_triggers: Vec<String>,
     /// Whether one of the `insert_triggers` seems to move rows to another table.

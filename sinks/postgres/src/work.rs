@@ -1,7 +1,7 @@
 //! One transaction. It begins with the checkpoint, and its statements are sent in as few round trips
 //! as possible.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use mz_sink_guest::postgres::{Outcome, PostgresError, Refusal, Statement, Transaction, Value};
 use mz_sink_guest::{Error, PullError};
@@ -75,8 +75,10 @@ pub(crate) struct Work<T> {
     is_attempt: bool,
     /// The views whose tables the transaction changes, each with whether it is known to have stored a row.
     pub changed: BTreeMap<usize, bool>,
-    /// The warnings about the rows that the transaction has written.
-    pub warnings: BTreeSet<String>,
+    /// The number of rows that each of some `waiting` statements should affect, by the statement's index.
+    expected_rows: BTreeMap<usize, u64>,
+    /// Whether a trigger has skipped an insert or an update.
+    pub is_incomplete: bool,
     /// For each shared table that a snapshot replaces, the number of its rows that the view lacks.
     pub unmatched: BTreeMap<String, String>,
 }
@@ -97,7 +99,8 @@ impl<T: Transaction> Work<T> {
             is_compared: false,
             is_attempt: false,
             changed: BTreeMap::new(),
-            warnings: BTreeSet::new(),
+            expected_rows: BTreeMap::new(),
+            is_incomplete: false,
             unmatched: BTreeMap::new(),
         }
     }
@@ -114,6 +117,20 @@ impl<T: Transaction> Work<T> {
             self.send()?;
         }
         Ok(())
+    }
+
+    /// Adds a statement that affects so many `rows`, unless a trigger skips one.
+    pub fn push_counted(&mut self, statement: Statement, rows: u64) -> Result<(), Stop> {
+        self.expected_rows.insert(self.waiting.len(), rows);
+        self.push(statement)
+    }
+
+    /// Whether a trigger has skipped a row of any statement that was added so far.
+    pub fn has_skipped_rows(&mut self) -> Result<bool, Stop> {
+        if !self.expected_rows.is_empty() {
+            self.send()?;
+        }
+        Ok(self.is_incomplete)
     }
 
     /// Adds several statements.
@@ -141,7 +158,11 @@ impl<T: Transaction> Work<T> {
         self.bytes = 0;
         let mut statements = std::mem::take(&mut self.waiting);
         statements.extend((!self.is_attempt).then(|| self.fingerprint.query.clone()));
+        let expected_rows = std::mem::take(&mut self.expected_rows);
         let mut outcomes = self.transaction.run_all(statements)?;
+        for (at, rows) in expected_rows {
+            self.is_incomplete |= outcomes.get(at).is_some_and(|done| done.affected < rows);
+        }
         if self.is_attempt {
             return Ok(outcomes);
         }

@@ -40,7 +40,7 @@ pub use look::Look;
 pub use matrix::{every, is_full, nested_share, rotation, share};
 pub use mirror::{Contents, Delivery, deliveries, mirror};
 pub use postgres::{Postgres, Seen};
-pub use programs::{cache, component, folder, guest, program, projects};
+pub use programs::{cache, component, folder, guest, program, projects, seed_cache};
 pub use proof::differences;
 pub use random::Random;
 pub use redis::Redis;

@@ -103,7 +103,10 @@ pub fn cache(component: &Path) -> anyhow::Result<PathBuf> {
 }
 
 /// Copies the compiled component from the shared cache into a private one.
-pub(crate) fn seed_cache(private: &Path, component: &Path) -> anyhow::Result<()> {
+///
+/// # Errors
+/// When the component cannot be compiled or copied.
+pub fn seed_cache(private: &Path, component: &Path) -> anyhow::Result<()> {
     let digest = hex::encode(Sha256::digest(std::fs::read(component)?));
     let mut builder = std::fs::DirBuilder::new();
     builder.recursive(true).mode(0o700).create(private)?;

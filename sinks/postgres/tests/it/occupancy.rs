@@ -14,13 +14,15 @@ const RECORD: &str =
 /// Gives the checkpoint table the columns that it had up to 0.1.8.
 const DOWNGRADE: &str = "ALTER TABLE mz_wasm_sink DROP tables_with_rows, DROP recorded_at";
 
-const MAY_BE_EMPTIED: &str = "a table is empty, and may have lost its rows";
-const MAY_BE_TRUNCATED: &str = "may have been truncated";
-
 impl World {
     /// Returns and clears the log.
     pub fn take_logs(&self) -> String {
         std::mem::take(&mut *self.server.logs.lock().unwrap()).join("\n")
+    }
+
+    /// Returns and clears the kinds of the reported suspicions.
+    pub fn take_suspicions(&self) -> String {
+        std::mem::take(&mut *self.server.suspicions.lock().unwrap()).join(" ")
     }
 }
 
@@ -155,14 +157,16 @@ fn a_checkpoint_table_that_must_stay_as_it_is_still_works() {
         }
         world.start().unwrap();
         world.write(&["0 + 2|b"]).unwrap();
-        let warning = world.warnings().unwrap().concat();
-        assert!(warning.contains("may not stop for an emptied"), "{warning}");
+        assert_eq!(world.take_suspicions(), "standing");
+        assert_eq!(world.warnings().unwrap(), [""; 0]);
 
         // A running worker remembers its tables.
         world.run("TRUNCATE t");
         let (_, text) = permanent(world.write(&["0 + 3|c"]));
         world.follow_advice(&text);
-        world.follow_advice(&warning);
+        world.run(
+            "ALTER TABLE mz_wasm_sink ADD tables_with_rows jsonb, ADD recorded_at timestamptz",
+        );
         world.start().unwrap();
         world.write(&["0 + 3|c"]).unwrap();
         assert_eq!(world.query(RECORD), ["t"]);
@@ -187,11 +191,12 @@ fn an_archive_whose_highest_keys_are_marked_still_has_rows() {
 
 #[test]
 #[ignore = "needs PostgreSQL"]
-fn a_table_that_is_empty_at_an_upgrade_causes_a_warning() {
+fn a_table_that_is_empty_at_an_upgrade_causes_a_suspicion() {
     let mut world = deployed(t(COLUMNS), defaults(), &["0 + 1|a"]);
     world.run(&format!("{DOWNGRADE}; TRUNCATE t"));
     world.start().unwrap();
-    assert!(world.take_logs().contains(MAY_BE_EMPTIED));
+    world.write(&[]).unwrap();
+    assert_eq!(world.take_suspicions(), "once");
 }
 
 #[test]
@@ -209,9 +214,9 @@ fn a_cascade_or_a_dropped_partition_may_empty_a_table_and_a_truncation_of_it_may
         world.deploy(&["0 + 1|a"]).unwrap();
         world.run(expiry);
         world.check().0.unwrap();
-        assert!(world.take_logs().contains(MAY_BE_EMPTIED), "{expiry}");
         world.start().unwrap();
         world.write(&["0 - 1", "0 + 2|b"]).unwrap();
+        assert!(world.take_suspicions().ends_with("once"), "{expiry}");
 
         world.run("TRUNCATE t");
         world.start().unwrap();
@@ -233,8 +238,8 @@ fn a_commit_of_an_earlier_release_ends_the_record_and_a_command_of_this_one_does
     );
     for _ in 0..2 {
         world.start().unwrap();
-        assert!(world.take_logs().contains(MAY_BE_EMPTIED));
         world.commit_with(&[], Vec::new(), 0).unwrap();
+        assert_eq!(world.take_suspicions(), "once");
     }
     world.write(&["0 + 2|b"]).unwrap();
     assert_eq!(world.query(RECORD), ["t"]);
@@ -242,16 +247,12 @@ fn a_commit_of_an_earlier_release_ends_the_record_and_a_command_of_this_one_does
 
 #[test]
 #[ignore = "needs PostgreSQL"]
-fn a_truncation_that_leaves_rows_causes_a_warning_until_the_next_commit() {
+fn a_truncation_that_leaves_rows_causes_one_suspicion() {
     let tables = "CREATE TABLE t (id int PRIMARY KEY, v text) PARTITION BY RANGE (id);
         CREATE TABLE t1 PARTITION OF t FOR VALUES FROM (0) TO (2); CREATE TABLE t2 PARTITION OF t DEFAULT";
-    for (tables, change, name) in [
-        (
-            "",
-            "TRUNCATE t; INSERT INTO t VALUES (1, 'a'); ANALYZE t",
-            "\"t\"",
-        ),
-        (tables, "TRUNCATE t2", "\"t2\""),
+    for (tables, change) in [
+        ("", "TRUNCATE t; INSERT INTO t VALUES (1, 'a'); ANALYZE t"),
+        (tables, "TRUNCATE t2"),
     ] {
         let mut world = World::open(t(COLUMNS), defaults(), tables);
         for is_reopened in [false, true] {
@@ -261,23 +262,20 @@ fn a_truncation_that_leaves_rows_causes_a_warning_until_the_next_commit() {
                 world.start().unwrap();
             }
             world.write(&[]).unwrap();
-            let logs = world.take_logs();
-            let mut lines = logs.lines();
-            assert!(
-                lines.any(|line| line.contains(MAY_BE_TRUNCATED) && line.contains(name)),
-                "{logs}"
-            );
+            assert_eq!(world.take_suspicions(), "once", "{change}");
             world.start().unwrap();
-            assert_eq!(world.take_logs(), "");
+            world.write(&[]).unwrap();
+            assert_eq!(world.take_suspicions(), "");
         }
     }
 }
 
 #[test]
 #[ignore = "needs PostgreSQL"]
-fn a_rewrite_by_the_sink_causes_no_warning() {
+fn a_rewrite_by_the_sink_causes_no_suspicion() {
     let mut world = deployed(t("id integer, v integer"), defaults(), &["0 + 1|1"]);
     world.swap("id integer, v bigint", &["0 + 1|1"]).unwrap();
     world.start().unwrap();
-    assert!(!world.take_logs().contains(MAY_BE_TRUNCATED));
+    world.write(&[]).unwrap();
+    assert_eq!(world.take_suspicions(), "");
 }

@@ -26,6 +26,8 @@ pub struct Server {
     pub calls: Arc<Mutex<Vec<&'static str>>>,
     /// The log lines of the sink.
     pub logs: Arc<Mutex<Vec<String>>>,
+    /// The kind of each suspicion that the sink has reported.
+    pub suspicions: Arc<Mutex<Vec<String>>>,
     /// The findings that the sink has reported.
     pub findings: Arc<Mutex<Vec<Finding>>>,
     /// The key of the row at which the sink has last failed.
@@ -62,6 +64,7 @@ impl Server {
             url,
             calls: Arc::default(),
             logs: Arc::default(),
+            suspicions: Arc::default(),
             findings: Arc::default(),
             failed_row: Arc::default(),
             reads: Arc::default(),
@@ -117,6 +120,7 @@ impl Log for Server {
                 return;
             }
             [("mz:shared-view", _)] => return,
+            [("mz:suspicion", kind)] => return self.suspicions.lock().unwrap().push(kind.into()),
             [("mz:traceback", "row")] => {
                 return message.clone_into(&mut self.failed_row.lock().unwrap());
             }

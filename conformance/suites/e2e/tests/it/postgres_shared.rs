@@ -269,6 +269,7 @@ async fn an_automatic_repair_restores_the_sinks_rows_and_spares_the_applications
     fixture.target("DELETE FROM t WHERE k = 1").await;
     let verified = "run --set verify.on_start=true --set verify.repair=true";
     let mut host = start(&fixture.postgres.world, verified);
-    host.until_logged("if nobody needs them").await;
+    host.until_logged("repaired 1 row in the target, beside 1 other row")
+        .await;
     assert_eq!(fixture.rows().await, "1a 2b 3c 100mine");
 }

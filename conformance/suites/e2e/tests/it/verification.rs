@@ -1,6 +1,7 @@
 //! A worker compares its target by itself, and repairs it or names the command that does.
 #![allow(clippy::unwrap_used, reason = "only tests use it")]
 
+mod damage;
 mod embeddings;
 mod pause;
 mod stopped;
@@ -431,7 +432,7 @@ async fn a_leased_sink_notices_an_emptied_store_at_its_next_start() {
     let log = ended(&world, "run --once --set verify.on_start=false").await;
     assert!(!log.assert_clean().contains("verification"));
     let warned = ended(&world, "run --once").await;
-    warned.assert(0, &["2 missing", "verify --repair"]);
+    warned.assert(1, &["2 missing", "verify --repair"]);
     assert_eq!(rows(), 0);
     let repaired = ended(&world, "run --once --set verify.repair=true").await;
     repaired.assert(0, &["repaired 2 rows"]);

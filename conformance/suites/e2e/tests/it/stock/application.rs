@@ -111,10 +111,7 @@ async fn verify_names_a_trigger_that_changes_or_skips_rows_and_a_truncated_table
             .contains(r#"that the sink writes: "skip""#)
     );
     let output = s.command("verify --repair --yes", 1).await;
-    assert!(
-        output.contains(r#"["skip"], which has skipped"#),
-        "{output}"
-    );
+    assert!(output.contains("a trigger may change or skip"), "{output}");
     s.in_target("DROP TRIGGER skip ON t").await;
     s.command("verify --repair --yes", 0).await;
 
