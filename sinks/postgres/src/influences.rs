@@ -15,7 +15,7 @@ use crate::sink::TableSink;
 const IS_COVERED: &str = "
 SELECT coalesce(string_agg(format('(%s)', coalesce(pg_get_partition_constraintdef(oid), 'true')), ' OR '), 'false')
 FROM pg_partition_tree($1::text::regclass) JOIN pg_catalog.pg_class ON oid = relid
-WHERE isleaf AND ($2::boolean OR pg_get_expr(relpartbound, oid) <> 'DEFAULT')";
+WHERE isleaf AND ($2::text::boolean OR pg_get_expr(relpartbound, oid) <> 'DEFAULT')";
 
 /// The host's question which of the rows that a table lacks have expired.
 #[derive(Deserialize)]
@@ -55,9 +55,10 @@ impl<H: Postgres + Log> TableSink<H> {
         let table = &self.tables[view];
         let transaction = self.host.begin(&self.config.connection)?;
         // A default partition covers the keys of a removed one, but has never had its rows.
+        let counts_default = !self.pruned.contains(&view);
         let covered = Statement::new(IS_COVERED)
             .param(table.sql.as_str())
-            .param(!self.pruned.contains(&view));
+            .param(counts_default.to_string());
         let mut outcomes = transaction.run_all(vec![Statement::new(FORMATS), covered])?;
         let covered = outcomes.pop().unwrap_or_default();
         let is_covered = covered.text().unwrap_or("true");

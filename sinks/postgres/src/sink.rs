@@ -325,7 +325,9 @@ impl<H: Postgres + Log> TableSink<H> {
             self.occupancy.clone().map(|(_, tables)| tables)
         };
         self.unmark_repaired(&mut work, next)?;
-        if work.has_skipped_rows()? || self.is_suspect {
+        // The stop for a table that has lost its data comes only with the next rows, which can be days away.
+        let postpones_stop = !self.recreated.is_empty() && !ownership::has_data(info);
+        if work.has_skipped_rows()? || self.is_suspect || postpones_stop {
             self.report_suspicion();
             self.is_suspect = false;
         }

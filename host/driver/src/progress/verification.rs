@@ -89,16 +89,13 @@ impl Progress {
         state.subscribed_objects.clear();
     }
 
-    /// Returns the objects that the worker last subscribed to. Empty if verification is disabled.
+    /// Returns the objects that the worker last subscribed to.
     pub fn subscribed_objects(&self) -> Vec<ResolvedObject> {
         lock(&self.state).subscribed_objects.clone()
     }
 
     pub(crate) fn set_subscribed_objects(&self, objects: &[ResolvedObject]) {
-        let mut state = lock(&self.state);
-        if !state.is_verification_disabled {
-            state.subscribed_objects = objects.to_vec();
-        }
+        lock(&self.state).subscribed_objects = objects.to_vec();
     }
 
     /// Whether the worker owns the sink and is streaming changes, with no snapshot in progress and

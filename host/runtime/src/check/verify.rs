@@ -27,7 +27,9 @@ pub(super) fn check(deployment: &Deployment, size: Option<Size>) -> Option<Findi
         );
     }
     if !is_enabled(deployment) {
-        return warning("verify.repair has no effect without comparisons; set verify.interval");
+        return warning(
+            "verify.repair acts only after a suspicion or known damage; set verify.interval",
+        );
     }
     let is_small = size.is_none_or(|size| size.bytes <= MAX_STARTUP_BYTES);
     let at_start = (checks_at_start(deployment) && is_small).then(|| "after each start".to_owned());

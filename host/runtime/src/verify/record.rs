@@ -121,6 +121,10 @@ pub(super) fn set_findings(
         && missing <= result.missing
         && !views.iter().any(|view| view.form.notes.awaits_refresh)
         && has_repaired_key(result, sink_id, views);
+    // A worker must not take the keys of a command's repair for its own, which it would not repeat.
+    if result.repair_effect == RepairEffect::Unchecked && !resists_repair {
+        result.repaired_keys.clear();
+    }
     result.repair_effect = if resists_repair {
         RepairEffect::Ineffective
     } else {

@@ -214,8 +214,7 @@ impl Run<'_> {
             findings.log_all();
         }
         // A sink can postpone an error until its next commit, which this run has not reached.
-        if is_once
-            && outcome == Outcome::Finished
+        if outcome == Outcome::Finished
             && self.progress.snapshot().batches == batches
             && let Some(finding) = findings.all().into_iter().find(|finding| finding.is_error)
         {

@@ -1,6 +1,7 @@
 //! Tables that are altered or recreated under a running sink.
 
-use mz_sink_guest::Error;
+use mz_sink_guest::{Error, ReadBack};
+use serde_json::json;
 
 use crate::rows::view;
 use crate::world::{World, defaults, permanent};
@@ -110,11 +111,7 @@ fn partitioned() -> World {
         CREATE TABLE t1 (v text NOT NULL, id int NOT NULL);
         ALTER TABLE t ATTACH PARTITION t1 FOR VALUES FROM (0) TO (10)";
     let views = vec![view("t", "id integer, v text", &["id"])];
-    let mut world = World::open(
-        views,
-        serde_json::json!({ "on_violation": "reject" }),
-        tables,
-    );
+    let mut world = World::open(views, json!({ "on_violation": "reject" }), tables);
     world.snapshot(&["0 + 1|a", "0 + 2|b"]).unwrap();
     world
 }
@@ -156,7 +153,7 @@ fn the_advice_for_a_dropped_table_works_with_several_views() {
     world.run("DROP TABLE b");
     let (_, text) = permanent(world.start());
     assert!(text.contains("on_existing = \"replace\""), "{text}");
-    world.config = serde_json::json!({ "on_existing": "replace" });
+    world.config = json!({ "on_existing": "replace" });
     world.run(text.split_once("run ").unwrap().1);
     world.start().unwrap();
     world.snapshot(&["0 + 1", "1 + 2"]).unwrap();
@@ -216,4 +213,26 @@ fn a_truncated_partition_stops_the_sink_only_if_the_table_is_empty() {
             .1
             .contains("was truncated")
     );
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_missing_row_has_expired_if_no_partition_at_any_level_covers_its_key() {
+    let tables = "CREATE TABLE t (place timestamptz, key text, PRIMARY KEY (place, key)) PARTITION BY RANGE (place);
+        CREATE TABLE this_year PARTITION OF t FOR VALUES FROM ('2025-01-01 00:00+00') TO ('2026-01-01 00:00+00')
+          PARTITION BY LIST (key);
+        CREATE TABLE quoted PARTITION OF this_year FOR VALUES IN ('it''s $1');
+        CREATE TABLE hashed PARTITION OF this_year FOR VALUES IN ('h') PARTITION BY HASH (place);
+        CREATE TABLE whole PARTITION OF hashed FOR VALUES WITH (MODULUS 1, REMAINDER 0)";
+    let views = vec![view("t", "place timestamptz, key text", &["place", "key"])];
+    let mut world = World::open(views, defaults(), tables);
+    let request = json!({ "mz:missing": [
+        { "place": "2025-01-01 00:00:00+00", "key": "it's $1" },
+        { "place": "2024-12-31 23:59:59.5+00", "key": "h" },
+        { "place": "2025-06-01 00:00:00+00", "key": "h" },
+        { "place": "2025-06-01 00:00:00+00", "key": "other" },
+    ] });
+    let sink = world.sink.as_mut().unwrap();
+    let page = sink.rows(0, Some(request.to_string().as_bytes()), 4);
+    assert_eq!(page.unwrap().rows, "[1, 3]");
 }

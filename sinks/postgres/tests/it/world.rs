@@ -217,6 +217,7 @@ impl World {
             let found = sink.rows(view, after.as_deref(), page).unwrap();
             let json = found.rows.replacen(r#""mz:rejected":"absent","#, "", 1);
             let json = json.replacen(r#""mz:referenced":true,"#, "", 1);
+            let json = json.replacen(r#""mz:influences":{"partitions":true},"#, "", 1);
             let found_rows: Vec<Value> = serde_json::from_str(&json).unwrap();
             assert!(found_rows.len() <= page as usize);
             rows.extend(found_rows);

@@ -51,7 +51,8 @@ async fn a_refused_delete_of_a_repair_is_not_repeated_by_a_resync() {
     let later = fixture
         .run(&format!("{REPLACE} --set verify.on_start=false"))
         .await;
-    later.assert(0, &["resynced"]);
+    // The run commits its resync, and then fails because the extra row is on record.
+    later.assert(1, &["resynced", "error[different]", "1 extra"]);
     assert_eq!(fixture.keys("main"), "a b x");
 }
 

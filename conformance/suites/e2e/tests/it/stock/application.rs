@@ -133,11 +133,31 @@ async fn an_emptied_table_fails_a_run_with_nothing_to_commit_until_it_is_repaire
     s.configure(&["source = { object = '$a.k', key = ['id'] }"]);
     s.command("run --once", 0).await;
     s.in_target("TRUNCATE k; CREATE INDEX ON k (v)").await;
-    let output = s.command("run --once", 1).await;
-    assert!(output.contains("was truncated"), "{output}");
+    for command in ["run --once", "run"] {
+        let output = s.command(command, 1).await;
+        assert!(output.contains("was truncated"), "{output}");
+    }
     s.command("verify --repair --yes", 0).await;
     s.command("run --once", 0).await;
     assert_eq!(s.rows("k").await, "(1,a) (2,b)");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
+async fn a_skipped_row_fails_a_run_although_the_view_retains_no_history() {
+    let s = Scenario::start().await;
+    s.configure(&[TABLE]);
+    s.in_target(
+        "CREATE TABLE t (id int PRIMARY KEY, v text);
+         CREATE FUNCTION skip() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RETURN NULL; END $$;
+         CREATE TRIGGER skip BEFORE INSERT ON t FOR EACH ROW WHEN (NEW.id = 1) EXECUTE FUNCTION skip()",
+    )
+    .await;
+    assert!(s.command("run --once", 1).await.contains("1 missing"));
+    s.in_target("DROP TRIGGER skip ON t").await;
+    s.history_lost().await;
+    s.command("verify --repair --yes", 0).await;
+    s.command("run --once", 0).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -305,6 +305,55 @@ async fn what_the_command_finds_is_recorded_until_a_full_comparison_matches() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs PostgreSQL"]
+async fn damage_is_recorded_for_a_sink_that_only_flags_describe() {
+    let sink = Sink::start(Mode::Once, "CREATE SCHEMA other").await;
+    let (world, database) = (&sink.postgres.world, &sink.postgres.database);
+    fs::remove_file(world.file("mz-wasm-sink.toml")).unwrap();
+    let target = postgres_server::url(sink.postgres.proxy.address(), database, database);
+    let source = world.url().to_string();
+    let command = async |line: &str| {
+        let line =
+            format!("{line} postgres --from t --key k --to {target} --set sink.schema=other");
+        let words = Vec::from_iter(line.split(' ').map(OsStr::new));
+        let folder = world.file("");
+        let host = Host::start_from(&folder, &words, &folder, &[("MATERIALIZE_URL", &source)]);
+        host.unwrap().end(PATIENCE).await.unwrap()
+    };
+    command(ONCE).await.assert_clean();
+    sink.target("DELETE FROM other.t WHERE k = 1").await;
+    command("verify").await.assert(1, &["1 is missing"]);
+    for line in ["status --check", ONCE] {
+        command(line).await.assert(1, &["1 missing"]);
+    }
+    for line in [REPAIR, "status --check", ONCE] {
+        command(line).await.assert_clean();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
+async fn an_emptied_table_is_damage_long_before_its_view_refreshes() {
+    let sink = Sink::start(Mode::Once, "").await;
+    sink.source("CREATE MATERIALIZED VIEW daily WITH (REFRESH EVERY '1 day') AS SELECT * FROM t")
+        .await;
+    let flags = "--set source.object=daily --set source.name=t";
+    for command in ["resnapshot --yes", ONCE] {
+        sink.command(&format!("{command} {flags}"))
+            .await
+            .assert_clean();
+    }
+    sink.target("TRUNCATE t").await;
+    let mut host = start(&sink.postgres.world, &format!("run {flags}"));
+    let check = format!("status --check {flags}");
+    host.until("a failed check", async |_| {
+        let checked = sink.command(&check).await;
+        checked.code == Some(1) && checked.says("3 missing")
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn a_snapshot_ends_the_damage() {
     for mode in [Mode::Once, Mode::Serve] {
         let mut sink = Sink::start(mode, PARTITIONED).await;
