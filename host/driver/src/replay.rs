@@ -227,7 +227,11 @@ async fn attempt<C: Source, S: Sink>(
                 write.run_and_continue(&mut claim, rows).await?;
             }
         }
-        let next = writes.next_for(&current)?;
+        let next = if options.is_partial_repair {
+            writes.next.clone()
+        } else {
+            writes.next_for(&current)?
+        };
         Ok(write
             .run(&claim, current, hooks.dead_letters, &next)
             .await?)

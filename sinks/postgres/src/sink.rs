@@ -38,6 +38,10 @@ pub struct TableSink<H> {
     pub(crate) relations: Vec<Relation>,
     /// The views whose tables have lost their data and need a snapshot.
     pub(crate) recreated: BTreeSet<usize>,
+    /// Whether a table may have lost rows, and the host has yet to learn that.
+    pub(crate) is_suspect: bool,
+    /// The views whose tables are [pruned](crate::occupancy::Condition::is_pruned).
+    pub(crate) pruned: BTreeSet<usize>,
     pub(crate) checkpoint: Checkpoint,
     /// Why no rows can be written, unless a snapshot changes the tables or the host leaves columns out.
     pub(crate) missing: Option<Error>,
@@ -56,8 +60,6 @@ pub struct TableSink<H> {
     pub(crate) unrecorded_writes: u64,
     /// Whether the server has refused a [bulk] write, so that this instance attempts no more.
     avoids_bulk: bool,
-    /// The [warnings](Work::warnings) that this instance has logged.
-    warned: BTreeSet<String>,
 }
 
 impl<H: Postgres + Log> Sink for TableSink<H> {
@@ -92,6 +94,8 @@ impl<H: Postgres + Log> Sink for TableSink<H> {
             tables: Vec::new(),
             relations: Vec::new(),
             recreated: BTreeSet::new(),
+            is_suspect: false,
+            pruned: BTreeSet::new(),
             missing: None,
             obstacle: None,
             postponed: None,
@@ -100,7 +104,6 @@ impl<H: Postgres + Log> Sink for TableSink<H> {
             occupancy: None,
             unrecorded_writes: 0,
             avoids_bulk: false,
-            warned: BTreeSet::new(),
         };
         let stored = sink.prepare(tables).inspect_err(|error| {
             if let Error::Permanent(_) = error {
@@ -108,6 +111,7 @@ impl<H: Postgres + Log> Sink for TableSink<H> {
             }
         })?;
         sink.report_shared_tables();
+        sink.report_standing_suspicion();
         let gone = (0..sink.views.len())
             .find(|at| !sink.relations[*at].exists() && sink.is_current(*at, stored.as_deref()))
             .map(|at| prepare::gone(&sink.tables[at]));
@@ -225,8 +229,9 @@ impl<H: Postgres + Log> TableSink<H> {
             match self.write_once(batch, expected, next, &claims, removals.as_ref()) {
                 Ok(()) => {
                     self.has_altered = removals.is_some() || !claims.is_empty();
-                    self.recreated
-                        .retain(|view| !info.snapshot_of.contains(&(*view as u32)));
+                    let is_kept = |view: &usize| !info.snapshot_of.contains(&(*view as u32));
+                    self.recreated.retain(is_kept);
+                    self.pruned.retain(is_kept);
                     return Ok(());
                 }
                 Err(Stop::Error(error)) => return Err(error),
@@ -331,12 +336,17 @@ impl<H: Postgres + Log> TableSink<H> {
         self.withhold_if_suspect(&mut work, batch)?;
         self.clear_removed_columns(&mut work, batch)?;
         let record = if ownership::has_data(info) {
-            Some(self.record_occupancy(&mut work)?)
+            Some(self.record_occupancy(&mut work, info)?)
         } else {
             self.occupancy.clone().map(|(_, tables)| tables)
         };
         self.unmark_repaired(&mut work, next)?;
-        let warnings = std::mem::take(&mut work.warnings);
+        // The stop for a table that has lost its data comes only with the next rows, which can be days away.
+        let postpones_stop = !self.recreated.is_empty() && !ownership::has_data(info);
+        if work.has_skipped_rows()? || self.is_suspect || postpones_stop {
+            self.report_suspicion();
+            self.is_suspect = false;
+        }
         let unmatched = std::mem::take(&mut work.unmatched);
         work.commit()?;
         for (table, rows) in unmatched {
@@ -349,10 +359,6 @@ impl<H: Postgres + Log> TableSink<H> {
         if self.checkpoint.has_occupancy && ownership::has_data(info) {
             self.unrecorded_writes = 0;
         }
-        for warning in warnings.difference(&self.warned) {
-            self.warn(warning, &[]);
-        }
-        self.warned.extend(warnings);
         if blocked.rows > 0 {
             let text = "keeping stale rows: they were deleted from their views, but other rows of the \
                         sink still reference them";

@@ -60,7 +60,8 @@ impl Worker {
             progress: &self.progress,
             once: self.once.as_deref(),
             precedes_command: self.precedes_command,
-            verifier,
+            // The command that follows may be the repair, so damage must not fail its catch-up.
+            verifier: verifier.filter(|_| !self.precedes_command),
             spec,
             spill,
             at_start,
@@ -213,8 +214,7 @@ impl Run<'_> {
             findings.log_all();
         }
         // A sink can postpone an error until its next commit, which this run has not reached.
-        if is_once
-            && outcome == Outcome::Finished
+        if outcome == Outcome::Finished
             && self.progress.snapshot().batches == batches
             && let Some(finding) = findings.all().into_iter().find(|finding| finding.is_error)
         {
