@@ -24,6 +24,11 @@ pub(crate) const SHARED_VIEW: &str = "mz:shared-view";
 /// The field with which a sink asks for a comparison of its target. Its value is `standing` or `once`.
 pub(crate) const SUSPICION: &str = "mz:suspicion";
 
+/// The field with which `open` lists the dead-letter categories that the sink's settings have asked
+/// for, separated by spaces.
+pub(crate) const REQUESTED_REJECTIONS: &str = "mz:requested-rejections";
+
+const MAX_CATEGORY_BYTES: usize = 16 << 10;
 const MAX_FINDINGS: usize = 500;
 const MAX_SQL_BYTES: usize = 8 << 10;
 
@@ -63,6 +68,8 @@ struct Lists {
     pending_shared: Vec<String>,
     /// The shared views that `open` has reported.
     shared: Vec<String>,
+    /// The last value of [`REQUESTED_REJECTIONS`].
+    requested_rejections: String,
     on_suspicion: Option<SuspicionHandler>,
 }
 
@@ -109,6 +116,12 @@ impl FindingLog {
         let handler = lock(&self.0).on_suspicion.clone();
         if let Some(handler) = handler {
             handler(suspicion);
+        }
+    }
+
+    pub(crate) fn set_requested_rejections(&self, categories: &str) {
+        if categories.len() <= MAX_CATEGORY_BYTES {
+            lock(&self.0).requested_rejections = categories.into();
         }
     }
 
@@ -166,6 +179,13 @@ impl SinkFindings {
     /// Calls `handler` with each suspicion that the sink reports. The sink waits for it.
     pub fn on_suspicion(&self, handler: impl Fn(Suspicion) + Send + Sync + 'static) {
         lock(&self.0.findings.0).on_suspicion = Some(Arc::new(handler));
+    }
+
+    /// Returns the dead-letter categories that the sink's settings have asked for.
+    pub fn requested_rejections(&self) -> Vec<String> {
+        let lists = lock(&self.0.findings.0);
+        let categories = lists.requested_rejections.split_whitespace();
+        categories.map(String::from).collect()
     }
 
     /// Logs the warnings that have not been shown yet.

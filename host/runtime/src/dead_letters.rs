@@ -2,6 +2,7 @@
 
 mod delivered;
 mod locate;
+pub(crate) mod once;
 pub(crate) mod ownership;
 mod retired;
 pub(crate) mod store;

@@ -1,5 +1,5 @@
 //! The runtime's error type. Exit codes: 1 failed, 2 bad usage or configuration, 3 an operator is
-//! needed.
+//! needed, 4 `--once` has caught up apart from its dead letters.
 
 use std::process::ExitCode;
 
@@ -49,6 +49,7 @@ enum Kind {
     Failed = 1,
     Usage = 2,
     NeedsOperator = 3,
+    Undelivered = 4,
 }
 
 impl From<mz_sink_config::ConfigError> for Failure {
@@ -73,6 +74,16 @@ impl Failure {
     /// fenced or ran out of retries.
     pub fn needs_operator(code: &str, message: impl ToString) -> Self {
         Self::new(Kind::NeedsOperator, code, message)
+    }
+
+    /// Creates the error of a `--once` run that has caught up, but has open dead letters (exit code 4).
+    pub(crate) fn undelivered(message: Message) -> Self {
+        Self::new(Kind::Undelivered, "undelivered", "").map_message(|_| message)
+    }
+
+    /// Returns whether only open dead letters have failed a `--once` run.
+    pub(crate) fn is_undelivered(&self) -> bool {
+        matches!(self.kind, Kind::Undelivered)
     }
 
     fn new(kind: Kind, code: &str, message: impl ToString) -> Self {
@@ -166,7 +177,7 @@ impl Failure {
     pub fn is_transient(&self) -> bool {
         match self.kind {
             Kind::Failed => !PERSISTENT.contains(&self.code.as_str()),
-            Kind::Usage => false,
+            Kind::Usage | Kind::Undelivered => false,
             Kind::NeedsOperator => TRANSIENT.contains(&self.code.as_str()),
         }
     }

@@ -331,6 +331,10 @@ impl RunRecorder {
 
 impl From<&Failure> for RunOutcome {
     fn from(failure: &Failure) -> Self {
+        // Dead letters are a warning of their own in the sink's health.
+        if failure.is_undelivered() {
+            return Self::CaughtUp;
+        }
         Self::Failed {
             code: failure.code().into(),
             message: failure.message().clone(),

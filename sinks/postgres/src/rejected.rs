@@ -1,6 +1,6 @@
 //! Rows that never reach the table.
 
-use mz_sink_guest::{Batch, Chunk, Error};
+use mz_sink_guest::{Batch, Chunk, Error, Level, Log};
 
 use crate::changes::{Refused, Why};
 use crate::config::OnViolation;
@@ -8,6 +8,17 @@ use crate::culprit::RowKey;
 use crate::null_key::NullKey;
 use crate::table::Table;
 use crate::work::Stop;
+
+/// The categories of the rows that stop the sink unless `on_violation` is `"reject"`.
+const REQUESTED: &str = "refused-by-database still-referenced null-in-key does-not-fit too-long";
+
+/// Tells the host which dead letters the operator has asked for.
+pub(crate) fn report_requested(log: &impl Log, on_violation: OnViolation) {
+    if on_violation == OnViolation::Reject {
+        let fields = [("mz:requested-rejections", REQUESTED)];
+        log.log(Level::Debug, "refused rows become dead letters", &fields);
+    }
+}
 
 /// Adds to the message of a dead letter that the old row stays, if it does.
 pub(crate) fn with_stale_note(table: &Table, mut message: String) -> String {

@@ -17,6 +17,7 @@ use crate::deletes::Blocked;
 use crate::names::{self, qualified};
 use crate::null_key::NullKey;
 use crate::occupancy::Occupancy;
+use crate::rejected;
 use crate::schema_change::Ddl;
 use crate::table::Table;
 use crate::work::{Stop, Work};
@@ -111,6 +112,7 @@ impl<H: Postgres + Log> Sink for TableSink<H> {
             }
         })?;
         sink.report_shared_tables();
+        rejected::report_requested(&sink.host, sink.config.on_violation);
         sink.report_standing_suspicion();
         let gone = (0..sink.views.len())
             .find(|at| !sink.relations[*at].exists() && sink.is_current(*at, stored.as_deref()))

@@ -52,6 +52,29 @@ pub(crate) fn action(config: &Config, status: u16, op: Op) -> Action {
         .unwrap_or(fallback)
 }
 
+/// Returns the dead-letter categories that `statuses` and `max_retries` ask for.
+pub(crate) fn requested_rejections(config: &Config) -> Vec<String> {
+    let limits_retries = config.max_retries().is_some();
+    let is_requested = |status: u16, op| match action(config, status, op) {
+        Action::Reject if status == 413 => ["413", "4xx"]
+            .iter()
+            .any(|key| configured(config, key, op).is_some()),
+        Action::Reject => true,
+        Action::Retry => limits_retries,
+        Action::Done | Action::Stop => false,
+    };
+    let mut categories = Vec::new();
+    for status in 100..600 {
+        if is_requested(status, Op::Put) || is_requested(status, Op::Delete) {
+            categories.push(format!("http-{status}"));
+        }
+    }
+    if limits_retries {
+        categories.push("maybe-sent".into());
+    }
+    categories
+}
+
 pub(crate) fn statuses(config: &Config, response: &Response, events: usize) -> Result<Statuses> {
     if config.failure.is_none() && config.results.is_none() {
         return Ok(Statuses::Whole(response.status));

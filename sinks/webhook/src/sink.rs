@@ -3,13 +3,14 @@
 use mz_sink_guest::delivery::{Delivery, EventReader, Progress};
 use mz_sink_guest::event_format::EventFormat;
 use mz_sink_guest::{
-    Batch, Clock, Context, Description, Diagnose, Http, Log, Op, Result, Sink, typed_rows,
+    Batch, Clock, Context, Description, Diagnose, Http, Level, Log, Op, Result, Sink, typed_rows,
 };
 
 use crate::change::Change;
 use crate::config::{Config, DeleteOverrides, RequestPer, Selection};
 use crate::endpoint::{Endpoint, Event};
 use crate::group::{Grouper, WINDOW_BYTES, last_of_each_key};
+use crate::responses;
 use crate::transport::WebhookTransport;
 use crate::when::When;
 
@@ -66,6 +67,11 @@ impl<H: Http + Clock + Log> Sink for Webhook<H> {
         let when = (config.when.as_ref())
             .map(|source| When::new(source, &context.views, config.event_format, &host))
             .transpose()?;
+        let requested = responses::requested_rejections(config).join(" ");
+        if !requested.is_empty() {
+            let fields = [("mz:requested-rejections", requested.as_str())];
+            host.log(Level::Debug, "refused events become dead letters", &fields);
+        }
         let sink = Self {
             host,
             context,

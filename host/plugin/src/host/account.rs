@@ -11,7 +11,7 @@ use super::Responses;
 use crate::bindings::materialize::sink::log::Level;
 use crate::budget::Budget;
 use crate::failed_call::GuestTrace;
-use crate::findings::{FINDING, FindingLog, SHARED_VIEW, SUSPICION};
+use crate::findings::{FINDING, FindingLog, REQUESTED_REJECTIONS, SHARED_VIEW, SUSPICION};
 use crate::interpose::Interposed;
 use crate::limits::{Exceeded, Limit, Limits, Usage};
 use crate::log::{GuestLog, TEXT};
@@ -119,6 +119,9 @@ impl Account {
         }
         if let Some((_, kind)) = field(SUSPICION) {
             return self.findings.add_suspicion(kind);
+        }
+        if let Some((_, categories)) = field(REQUESTED_REJECTIONS) {
+            return self.findings.set_requested_rejections(categories);
         }
         // A traceback may quote rows, so it is never logged.
         if let Some((_, kind)) = field(TRACEBACK) {

@@ -9,7 +9,6 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use mz_sink_config::Config;
 use mz_sink_driver::state::SinkState as _;
 use mz_sink_driver::{DeadLetters as _, Options, Progress, Services, Snapshot, SpillFiles};
 use mz_sink_message::{Message, command};
@@ -18,14 +17,14 @@ use mz_sink_protocol::catalog::{CatalogError, ResolvedObject};
 use mz_sink_protocol::delivery::DeliveryMode;
 use mz_sink_protocol::recovery::SinkSpec;
 use mz_sink_protocol::session::context::PriorRun;
-use mz_sink_protocol::session::{Notice, Outcome, SessionConfig, SessionError};
+use mz_sink_protocol::session::{Notice, OnFailure, Outcome, SessionConfig, SessionError};
 use mz_sink_protocol::types::{CLOSED, Frontier, Guarantee};
 use mz_sink_sandbox::Usage;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use super::{Worker, WorkerContext};
-use crate::dead_letters::WorkerDeadLetters;
+use crate::dead_letters::{WorkerDeadLetters, once};
 use crate::deployment::{DeployedSink, Deployment};
 use crate::escape::one_line;
 use crate::failure::Failure;
@@ -67,6 +66,7 @@ impl Worker {
             at_start,
             usage,
             shutdown,
+            requested_rejections: Vec::new(),
         };
         let mut outcome = run.run_sessions(sink).await?;
         run.record_outcome(&outcome);
@@ -77,7 +77,8 @@ impl Worker {
         }
         run.report_end(&outcome);
         match outcome {
-            Outcome::Finished | Outcome::ShutDown => verified.map(drop),
+            Outcome::Finished => verified.and_then(|_| run.check_dead_letters()),
+            Outcome::ShutDown => verified.map(drop),
             Outcome::Failed(error) => Err(session_failure(&error, state)),
         }
     }
@@ -100,6 +101,8 @@ struct Run<'a> {
     at_start: Snapshot,
     usage: Arc<Usage>,
     shutdown: watch::Receiver<bool>,
+    /// The dead-letter categories that the sink of the last session has reported as requested.
+    requested_rejections: Vec<String>,
 }
 
 impl Run<'_> {
@@ -210,6 +213,7 @@ impl Run<'_> {
             Some(verifier) => verifier.beside(session).await,
             None => session.await,
         };
+        self.requested_rejections = findings.requested_rejections();
         if let Outcome::Failed(SessionError::SinkPermanent(_)) = outcome {
             findings.log_all();
         }
@@ -280,8 +284,7 @@ impl Run<'_> {
         }
     }
 
-    /// Logs the run's totals. If `--once` has caught up, also sets its flag and warns about dead
-    /// letters.
+    /// Logs the run's totals. If `--once` has caught up, also sets its flag.
     fn report_end(&self, outcome: &Outcome) {
         let end = self.progress.snapshot();
         // Skip the totals if the worker failed before its claim, because they would only distract
@@ -291,8 +294,20 @@ impl Run<'_> {
         }
         if let Some(has_finished) = self.once.filter(|_| *outcome == Outcome::Finished) {
             has_finished.store(true, Ordering::Relaxed);
-            report_dead_letters(&self.state.config(), end.dead_letters);
         }
+    }
+
+    /// Fails a `--once` run that has open dead letters, unless a command such as their replay follows.
+    fn check_dead_letters(&self) -> Result<(), Failure> {
+        if self.once.is_none() || self.precedes_command {
+            return Ok(());
+        }
+        let expected = once::Expected {
+            categories: self.requested_rejections.clone(),
+            skips_batches: self.deployment.session().on_failure == OnFailure::Skip,
+        };
+        let rejected = self.progress.snapshot().dead_letters;
+        once::check(&self.state.config(), rejected, &expected)
     }
 
     fn log_stop(&self, outcome: &Outcome, end: &Snapshot) {
@@ -370,23 +385,6 @@ fn session_failure(error: &SessionError, state: &State) -> Failure {
         return failure.map_message(|message| message.append(earlier));
     }
     failure
-}
-
-/// Warns about the dead letters at the end of `--once`: the number `rejected` in this run, and the
-/// number stored, which includes those of earlier runs.
-fn report_dead_letters(config: &Config, rejected: u64) {
-    let stored = match crate::dead_letters::list(config) {
-        Ok(None) if rejected > 0 => Message::new("they are not stored; set dead_letter.path"),
-        Ok(Some(stored)) if !stored.is_empty() => Message::new(format!("{} stored", stored.len()))
-            .advise_with("see {}", [command("dlq list")]),
-        Ok(_) => return,
-        Err(failure) => failure
-            .message()
-            .clone()
-            .after("the stored ones cannot be read: "),
-    };
-    let message = stored.after(format!("dead letters: {rejected} in this run, and "));
-    tracing::warn!(message = message.logged(), sink_id = %config.sink_id);
 }
 
 /// Formats the dead-letter counts as `category=count` pairs, or returns `None` if there are none.

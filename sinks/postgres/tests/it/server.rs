@@ -119,7 +119,7 @@ impl Log for Server {
                 }
                 return;
             }
-            [("mz:shared-view", _)] => return,
+            [("mz:shared-view" | "mz:requested-rejections", _)] => return,
             [("mz:suspicion", kind)] => return self.suspicions.lock().unwrap().push(kind.into()),
             [("mz:traceback", "row")] => {
                 return message.clone_into(&mut self.failed_row.lock().unwrap());

@@ -31,6 +31,7 @@ mod retired_letters;
 mod spellings;
 mod state;
 mod superseded;
+mod undelivered;
 mod withheld;
 
 use std::ffi::OsStr;
