@@ -49,7 +49,8 @@ impl VerifySettings {
         }
     }
 
-    /// Whether the configuration asks for comparisons. Only then do differences fail `--once`.
+    /// Whether the configuration asks for comparisons. Only then do differences other than
+    /// damage fail `--once`.
     pub fn is_requested(&self) -> bool {
         self.interval.is_some() || self.repair || self.on_start == Some(true)
     }

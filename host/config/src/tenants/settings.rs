@@ -1,7 +1,10 @@
 //! Where each setting of a sink comes from.
 
 use std::collections::BTreeMap;
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::path::{Path, PathBuf};
+
+use mz_sink_message::redact::HIDDEN;
 
 use super::files::File;
 use crate::{ComponentPlace, Config, shape};
@@ -48,8 +51,10 @@ const OF_TENANT: [&str; 14] = [
 pub struct Setting {
     /// Its full name, such as `limits.memory`.
     pub name: String,
-    /// Its value in TOML.
+    /// Its value in TOML, without what may be secret.
     pub value: String,
+    /// A digest of the whole value, which changes with the hidden parts too.
+    pub digest: u64,
     /// Who has set it.
     pub origin: Origin,
 }
@@ -107,39 +112,50 @@ pub(crate) fn collect(config: &Config, defaults: &str, files: &[(&Path, &str)]) 
     for (path, text) in files {
         add(text, &Origin::File((*path).to_owned()), &of_sink);
     }
-    let setting = |(name, (value, origin))| Setting {
+    let setting = |(name, (value, origin)): (String, (String, Origin))| Setting {
+        digest: BuildHasherDefault::<DefaultHasher>::default().hash_one(&value),
+        value: shown(&name, &value),
         name,
-        value,
         origin,
     };
     all.into_iter().map(setting).collect()
 }
 
-/// A text in which the URLs have no passwords. A sink can have some among its own settings.
-fn without_password(text: String) -> String {
+/// Returns the `value` of the setting `name` as it may be shown.
+fn shown(name: &str, value: &str) -> String {
+    if name.ends_with(".url") && !name.starts_with("sink.") {
+        return "(not shown: it may hold a password)".into();
+    }
+    without_secrets(value)
+}
+
+/// Removes the password from each URL in `text`, and the path and query from each HTTP URL.
+fn without_secrets(text: &str) -> String {
     let mut safe = String::with_capacity(text.len());
-    let mut rest = text.as_str();
+    let mut rest = text;
     while let Some((before, after)) = rest.split_once("://") {
         safe += before;
         safe += "://";
-        let end = after.find(['/', '"', '\'', ' ']).unwrap_or(after.len());
-        let (host, next) = after.split_at(end);
+        let end = after.find(['/', '?', '"', '\'', ' ']);
+        let (host, next) = after.split_at(end.unwrap_or(after.len()));
         match host.rsplit_once('@') {
             Some((_, host)) => safe += &format!("(not shown)@{host}"),
             None => safe += host,
         }
         rest = next;
+        let is_http = before.ends_with("http") || before.ends_with("https");
+        let (path, next) = rest.split_at(rest.find(['"', '\'']).unwrap_or(rest.len()));
+        if is_http && path.starts_with(['/', '?']) && path != "/" {
+            safe += &format!("/{HIDDEN}");
+            rest = next;
+        }
     }
     safe + rest
 }
 
 fn flatten(name: &str, value: &toml::Value, into: &mut Vec<(String, String)>) {
     let toml::Value::Table(table) = value else {
-        let is_url = name.ends_with(".url") && !name.starts_with("sink.");
-        into.push(match is_url {
-            true => (name.into(), "(not shown: it may hold a password)".into()),
-            false => (name.into(), without_password(value.to_string())),
-        });
+        into.push((name.into(), value.to_string()));
         return;
     };
     for (key, value) in table {
@@ -156,17 +172,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_password_in_a_url_is_not_shown() {
+    fn a_password_or_a_token_in_a_url_is_not_shown() {
         for (text, shown) in [
-            ("\"http://h/p@q\"", "\"http://h/p@q\""),
-            ("\"http://u:p@h:1/x\"", "\"http://(not shown)@h:1/x\""),
+            ("\"http://h/p@q\"", "\"http://h/HIDDEN\""),
+            (
+                "['https://h?token=t', 'https://i/']",
+                "['https://h/HIDDEN', 'https://i/']",
+            ),
+            ("\"http://u:p@h:1/x\"", "\"http://(not shown)@h:1/HIDDEN\""),
             (
                 "['a://u:p@h', 'b://v:q@i']",
                 "['a://(not shown)@h', 'b://(not shown)@i']",
             ),
             ("u@h", "u@h"),
         ] {
-            assert_eq!(without_password(text.into()), shown);
+            assert_eq!(without_secrets(text), shown);
         }
     }
 }

@@ -70,7 +70,8 @@ fn settings(now: &[Setting], new: &[Setting]) -> Vec<(String, Option<String>, Op
     let is_default = |it: &Option<&Setting>| it.is_some_and(|it| it.origin == Origin::Default);
     let different = both.into_iter().filter_map(|(name, sides)| {
         let [now, new] = sides.map(|side| side.map(|setting| setting.value.clone()));
-        (now != new && !sides.iter().all(is_default)).then(|| (name.clone(), now, new))
+        let [was, is] = sides.map(|side| side.map(|setting| setting.digest));
+        (was != is && !sides.iter().all(is_default)).then(|| (name.clone(), now, new))
     });
     different.collect()
 }

@@ -41,7 +41,7 @@ async fn the_readme_runs_a_component_in_an_empty_folder() {
     })
     .await;
     host.terminate().unwrap();
-    let grant = format!("grant    {}/stores/items\n", store.url());
+    let grant = format!("grant    {}/HIDDEN\n", store.url());
     let output = host.end(PATIENCE).await.unwrap().assert_clean();
     for part in [&grant, "items-my-sink-", "--set source.key_check=trust"] {
         assert!(output.contains(part), "{output}");
