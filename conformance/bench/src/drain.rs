@@ -91,11 +91,13 @@ async fn through_libraries(url: &str, rows: u64) -> anyhow::Result<()> {
         stored: None,
         pulled,
     };
-    let running = tokio::spawn(mz_sink_driver::run_with(
+    let spec = native::spec(&options);
+    let running = tokio::spawn(mz_sink_driver::run(
         sources,
         sink,
         options,
-        native::source_options(),
+        spec,
+        Default::default(),
     ));
     let mut left = rows;
     while left > 0 {

@@ -14,6 +14,7 @@ use mz_sink_guest::{
 };
 use mz_sink_protocol::batch::{BatchRows, Failure, SinkError};
 use mz_sink_protocol::chunk as core_chunk;
+use mz_sink_protocol::recovery::{Settings, SinkSpec};
 use mz_sink_protocol::session::{SessionConfig, ViewConfig};
 use mz_sink_protocol::types::{self as core_types, Envelope};
 use mz_sink_runtime::materialize::Materialize;
@@ -46,7 +47,8 @@ pub async fn run(arguments: Arguments) -> anyhow::Result<()> {
     };
     let (_ask, options) = options()?;
     let sources = sources(&connect, &options);
-    let outcome = mz_sink_driver::run_with(sources, sink, options, source_options()).await;
+    let spec = spec(&options);
+    let outcome = mz_sink_driver::run(sources, sink, options, spec, Default::default()).await;
     anyhow::bail!("ended: {outcome:?}")
 }
 
@@ -87,16 +89,18 @@ pub fn options() -> anyhow::Result<(watch::Sender<bool>, Options)> {
 /// Creates as many connections as the driver needs.
 pub fn sources(connect: &ConnectOptions, options: &Options) -> Vec<Materialize> {
     let source = |_| Materialize::new(connect.clone(), None);
-    (0..source_options().policy.peak_connections(&options.session))
+    (0..spec(options).peak_connections(&options.session))
         .map(source)
         .collect()
 }
 
 /// Streams large snapshots, as the program does.
-pub fn source_options() -> mz_sink_driver::SourceOptions {
-    let mut options = mz_sink_driver::SourceOptions::default();
-    options.policy.stream_above = Some(32 << 20);
-    options
+pub fn spec(options: &Options) -> SinkSpec {
+    let settings = Settings {
+        stream_above: Some(32 << 20),
+        ..Settings::default()
+    };
+    SinkSpec::of(&options.session, settings)
 }
 
 #[derive(Clone)]

@@ -55,11 +55,3 @@ pub use staleness::Stale;
 pub use status::{Failure, Status, Trouble};
 #[doc(hidden)]
 pub use verification::LastVerification;
-
-/// The former name of [`SinkInfo`].
-#[deprecated(note = "renamed to `SinkInfo`")]
-pub type About = SinkInfo;
-
-/// The former name of [`OperatorRequest`].
-#[deprecated(note = "renamed to `OperatorRequest`")]
-pub type Wish = OperatorRequest;

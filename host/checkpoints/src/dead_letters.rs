@@ -477,15 +477,7 @@ impl TableDeadLetters {
 
 impl DeadLetters for TableDeadLetters {
     fn keep(&self, refused: &Refused<'_>) -> io::Result<u64> {
-        self.keep_with_server_message(refused, None)
-    }
-
-    fn keep_with_server_message(
-        &self,
-        refused: &Refused<'_>,
-        server_message: Option<&str>,
-    ) -> io::Result<u64> {
-        let line = refused.line_with_server_message(&self.rejections.log.sink_id, server_message);
+        let line = refused.line(&self.rejections.log.sink_id);
         self.store(std::slice::from_ref(&line))?;
         self.rejections.stored(refused)?;
         Ok(line.len() as u64)

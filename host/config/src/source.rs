@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use mz_sink_protocol::catalog::{CatalogError, ObjectRef, split_name};
 use mz_sink_protocol::evolution::{OnSchemaChange, SchemaPolicy};
-use mz_sink_protocol::recovery::{Holds, Resync, Settings, SinkSpec};
-use mz_sink_protocol::session::{KeyCheck, OnHistoryLoss, OnViewError, SourcePolicy};
-use mz_sink_protocol::types::{Envelope, Guarantee};
+use mz_sink_protocol::recovery::{Holds, Resync, Settings};
+use mz_sink_protocol::session::{KeyCheck, OnHistoryLoss, OnViewError};
+use mz_sink_protocol::types::Envelope;
 use schemars::JsonSchema;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
@@ -313,28 +313,22 @@ impl Config {
             runner: self.runner,
         }
     }
-
-    /// How a sink with this guarantee deals with short history, keys and view errors.
-    pub fn source_policy(&self, guarantee: Guarantee) -> SourcePolicy {
-        let mut settings = self.source_settings();
-        // A driver that was written for this function makes no reservations, and clears no dead letters.
-        settings.keeps_duplicated_keys = false;
-        settings.memory_budget = None;
-        SinkSpec::resolve(settings, guarantee, Vec::new()).into()
-    }
 }
 
 #[cfg(test)]
 mod tests {
+    use mz_sink_protocol::recovery::{Cause, Recovery, SinkSpec};
+    use mz_sink_protocol::types::Guarantee;
+
     use super::*;
     use crate::tenants::{Documents, Serve, SinkName};
 
-    fn policy(guarantee: Guarantee, settings: &str) -> SourcePolicy {
+    fn spec(guarantee: Guarantee, settings: &str) -> SinkSpec {
         let text = format!(
             "sink_id = 's'\nmaterialize.url = 'postgres://h'\n[source]\nobject = 't'\n{settings}"
         );
         let config = Config::parse(&text, "c.toml".as_ref(), |_| None).expect("valid");
-        config.source_policy(guarantee)
+        SinkSpec::resolve(config.source_settings(), guarantee, Vec::new())
     }
 
     #[test]
@@ -425,11 +419,7 @@ mod tests {
             );
             let config = Config::parse(&text, "c.toml".as_ref(), |_| None).expect("valid");
             assert_eq!(config.source.on_key_violation, KeyViolation::Stall);
-            (
-                config.source_policy(Guarantee::AtLeastOnce),
-                config.source,
-                config.retry,
-            )
+            (config.source_settings(), config.source, config.retry)
         });
         assert_eq!(stop, stall);
     }
@@ -456,10 +446,10 @@ mod tests {
             ),
             (AtLeastOnce, "hold_limit = '1m'", Some((60, false))),
         ] {
-            let policy = policy(guarantee, settings);
-            let found = policy
-                .hold_limit
-                .map(|limit| (limit.as_secs(), policy.resnapshots_held));
+            let spec = spec(guarantee, settings);
+            let refills =
+                guarantee != AtLeastOnce && spec.preferred(Cause::HistoryLost) != Recovery::Stop;
+            let found = spec.hold_limit().map(|limit| (limit.as_secs(), refills));
             assert_eq!(found, expected, "{guarantee:?} {settings}");
         }
     }
@@ -479,8 +469,8 @@ mod tests {
             (Transactional, "", true, false),
             (Transactional, "on_history_loss = 'resync'", true, true),
         ] {
-            let policy = policy(guarantee, settings);
-            let found = (policy.resyncs, policy.keeps_ledger);
+            let spec = spec(guarantee, settings);
+            let found = (spec.settings().resync != Resync::Never, spec.resyncs());
             assert_eq!(found, (resyncs, keeps_ledger), "{guarantee:?} {settings}");
         }
     }

@@ -51,6 +51,9 @@ pub struct Refused<'a> {
     pub category: &'a str,
     /// A human-readable reason for the rejection. It must not contain row values.
     pub message: &'a str,
+    /// The target's own error message, which may quote row values and must never be logged.
+    /// [`Entry`] has no field for it, so only commands that print the whole line can show it.
+    pub server_message: Option<&'a str>,
 }
 
 impl Refused<'_> {
@@ -61,13 +64,6 @@ impl Refused<'_> {
 
     /// Encodes the dead letter as one JSON line, including the newline.
     pub fn line(&self, sink_id: &str) -> Vec<u8> {
-        self.line_with_server_message(sink_id, None)
-    }
-
-    /// Like [`Self::line`], but includes the target's error message. [`Entry`] has no field for
-    /// that message, so only commands that print the whole line can show it. Internal to the host.
-    #[doc(hidden)]
-    pub fn line_with_server_message(&self, sink_id: &str, server_message: Option<&str>) -> Vec<u8> {
         let Self {
             view, chunk, row, ..
         } = *self;
@@ -98,7 +94,7 @@ impl Refused<'_> {
         if self.is_event && self.is_snapshot {
             line["event"] = true.into();
         }
-        if let Some(server_message) = server_message {
+        if let Some(server_message) = self.server_message {
             line["server_message"] = server_message.into();
         }
         let mut line = line.to_string().into_bytes();

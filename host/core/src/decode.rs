@@ -98,7 +98,7 @@ pub struct Decoder {
     /// The position of the column that holds each row's hash bucket. The column is present only
     /// when an event sink reads a timestamp in slices.
     bucket: Option<usize>,
-    /// See [`SourcePolicy::marks_violations`](crate::session::SourcePolicy::marks_violations).
+    /// Whether the sink gets a key violation as a delete with count 2, which tells it from a real delete.
     pub(crate) marks_violations: bool,
     /// See [`Self::set_constant_time`].
     constant_time: Timestamp,

@@ -11,9 +11,6 @@
 //! claiming the checkpoint and looking the objects up again, it decides with the actual ledger and
 //! frontiers, and records the result in the checkpoint before writing the first row. The `check`
 //! and `status` commands predict that second decision from the stored checkpoint.
-//!
-//! The released types `SourcePolicy` and `SourceOptions` exist only for compatibility, and convert
-//! to a `SinkSpec`.
 
 mod decision;
 mod forecast;
@@ -21,7 +18,7 @@ mod spec;
 #[cfg(test)]
 mod tests;
 
-pub use decision::{Cause, History, LedgerState, Recovery, Timing, decide};
+pub use decision::{Cause, LedgerState, Recovery, Timing, decide};
 pub use forecast::Forecast;
 pub(crate) use spec::Strategy;
 pub use spec::{Holds, Keyword, Resync, Runner, Settings, SinkSpec};

@@ -256,9 +256,10 @@ impl BatchReader {
             is_event: self.prepare.mode.sends_events(),
             category: &rejection.category,
             message: &rejection.message,
+            server_message: rejection.server_message.as_deref(),
         };
-        let (letters, server_message) = (&self.prepare.dead_letters, &rejection.server_message);
-        blocking(|| letters.keep_with_server_message(&refused, server_message.as_deref()))
+        let letters = &self.prepare.dead_letters;
+        blocking(|| letters.keep(&refused))
             .map_err(|e| PullError::NotKept(format!("the dead-letter log cannot be written: {e}")))
     }
 

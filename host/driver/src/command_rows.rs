@@ -170,16 +170,8 @@ impl Refusals {
 }
 
 impl DeadLetters for Refusals {
-    fn keep(&self, refused: &Refused<'_>) -> io::Result<u64> {
-        self.keep_with_server_message(refused, None)
-    }
-
     #[allow(clippy::disallowed_methods, reason = "a guest's text")]
-    fn keep_with_server_message(
-        &self,
-        refused: &Refused<'_>,
-        server_message: Option<&str>,
-    ) -> io::Result<u64> {
+    fn keep(&self, refused: &Refused<'_>) -> io::Result<u64> {
         let Refused {
             view,
             chunk,
@@ -191,9 +183,7 @@ impl DeadLetters for Refusals {
             _ if self.are_ignored => return Ok(0),
             // Store dead letters only for puts. A dead letter for a delete would make verification
             // accept a row that another writer has put under the same key.
-            Some(letters) if chunk.op(row) == Op::Put => {
-                letters.keep_with_server_message(refused, server_message)?
-            }
+            Some(letters) if chunk.op(row) == Op::Put => letters.keep(refused)?,
             _ => {
                 let message =
                     Message::from_guest(refused.message).after("a row was rejected again: ");

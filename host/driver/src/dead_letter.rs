@@ -41,20 +41,6 @@ pub trait DeadLetters: Send + Sync {
     /// Returns an error if the row could not be stored. The batch must not be committed then.
     fn keep(&self, refused: &Refused<'_>) -> io::Result<u64>;
 
-    /// Like [`Self::keep`], with the target's error message. The message may quote row values, so
-    /// store it with the row and never log it.
-    ///
-    /// # Errors
-    /// Returns the same errors as [`Self::keep`].
-    fn keep_with_server_message(
-        &self,
-        refused: &Refused<'_>,
-        server_message: Option<&str>,
-    ) -> io::Result<u64> {
-        let _ = server_message;
-        self.keep(refused)
-    }
-
     /// Like [`Self::keep`] for a list of key violations, which are the duplicated keys or the
     /// withheld rows of one view. Internal.
     #[doc(hidden)]
@@ -202,15 +188,7 @@ impl FileDeadLetters {
 
 impl DeadLetters for FileDeadLetters {
     fn keep(&self, refused: &Refused<'_>) -> io::Result<u64> {
-        self.keep_with_server_message(refused, None)
-    }
-
-    fn keep_with_server_message(
-        &self,
-        refused: &Refused<'_>,
-        server_message: Option<&str>,
-    ) -> io::Result<u64> {
-        let line = refused.line_with_server_message(&self.rejections.log.sink_id, server_message);
+        let line = refused.line(&self.rejections.log.sink_id);
         let mut file = lock(&self.file);
         file.append(&line, self.max_bytes)?;
         self.rejections.stored(refused)?;
@@ -261,23 +239,13 @@ pub(crate) struct Counted {
 
 impl DeadLetters for Counted {
     fn keep(&self, refused: &Refused<'_>) -> io::Result<u64> {
-        self.keep_with_server_message(refused, None)
-    }
-
-    fn keep_with_server_message(
-        &self,
-        refused: &Refused<'_>,
-        server_message: Option<&str>,
-    ) -> io::Result<u64> {
         let waiting = (self.waiting.as_ref()).filter(|_| refused.category == AWAITS_RECORD);
         let refused = &Refused {
             // The stores replace a key's dead letter if it is that of a snapshot.
             is_snapshot: refused.is_snapshot || waiting.is_some(),
             ..*refused
         };
-        let bytes = self
-            .kept_by
-            .keep_with_server_message(refused, server_message)?;
+        let bytes = self.kept_by.keep(refused)?;
         if let Some(waiting) = waiting {
             let key = keys::key(refused.view, refused.chunk, refused.row);
             let mut waiting = lock(waiting);

@@ -19,7 +19,6 @@ mod checkpoint_store;
 mod claim;
 mod command;
 mod command_rows;
-mod compat;
 mod cursor;
 mod dead_letter;
 mod delivery;
@@ -59,16 +58,12 @@ pub use checkpoint_store::CheckpointStore;
 pub use claim::Gate;
 pub use claim::LeaseTerms;
 pub use command::CommandFailure;
-#[allow(deprecated, reason = "released API")]
-pub use compat::{SourceOptions, check_spill_folder, run, run_with, sink_error};
 #[doc(hidden)]
 pub use cursor::{Consumer, PresentRead, plan_ranges};
 pub use dead_letter::{DeadLetters, FileDeadLetters, LetterFile, LetterFileError, LogDeadLetters};
 #[doc(hidden)]
 pub use dead_letter::{OpenLetters, RejectionLog};
 pub use holds::{HistoryHolds, HoldLease};
-#[doc(hidden)]
-pub use live::tail_within;
 pub use live::{LiveFailure, tail};
 #[doc(hidden)]
 pub use mz_sink_protocol::delivery::Traffic;
@@ -83,9 +78,9 @@ pub use progress::{SinkEvent, Staleness, StoppedSource, clock_skew};
 pub use replay::{PauseWorker, RepairHooks, rewrite};
 pub use replay::{ReplayFailure, replay};
 pub use retire::{Belongings, belongings, retire};
-pub use run::Options;
 #[doc(hidden)]
-pub use run::{Services, run_spec};
+pub use run::Services;
+pub use run::{Options, run};
 pub use shared_catalog::SharedCatalog;
 #[doc(hidden)]
 pub use sink::{Hooks, Meter};
@@ -94,9 +89,7 @@ pub use source::{BlockEnd, RowBlock, Source};
 pub use spill::{SpillFiles, SpillStore};
 #[doc(hidden)]
 pub use spill_total::SpillTotal;
-#[doc(hidden)]
-pub use steer::standing_with_cause;
-pub use steer::{Standing, SteerFailure, standing, steer, steer_with};
+pub use steer::{Standing, SteerFailure, standing, steer};
 pub use verify::{Verified, VerifyFailure, VerifyOptions, VerifyProgress, count_rows, verify};
 #[doc(hidden)]
-pub use verify::{VerifyLimits, overlapping_views, verify_within};
+pub use verify::{VerifyLimits, overlapping_views};

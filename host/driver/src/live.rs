@@ -47,21 +47,11 @@ type OutputBatch = (LiveBatch, Arc<View>);
 /// Subscribes on the connected `source`, and passes each output line to `show`. Reading continues
 /// while `show` blocks. Returns `Ok` when the stream ends, when `shutdown` becomes true, or when
 /// `show` reports a broken pipe.
+/// The snapshot is read in the slices of `planned`, if it has any.
 ///
 /// # Errors
 /// Returns an error if the subscription, spilling to disk or `show` fails.
 pub async fn tail<S: Source>(
-    source: S,
-    live: Live,
-    spill: Arc<dyn SpillStore>,
-    show: impl FnMut(&[u8]) -> io::Result<()> + Send + 'static,
-    shutdown: watch::Receiver<bool>,
-) -> Result<(), LiveFailure> {
-    tail_within(source, None, live, spill, show, shutdown).await
-}
-
-/// Like [`tail`], but reads the snapshot in the slices of `planned`, if it has any.
-pub async fn tail_within<S: Source>(
     source: S,
     planned: Option<PresentRead<S>>,
     mut live: Live,

@@ -49,8 +49,6 @@ pub enum ReplayFailure {
     /// The write to the target failed.
     #[error(transparent)]
     Write(#[from] CommandFailure),
-    /// Never returned, because a running worker waits for the replay. Kept for API compatibility.
-    WorkerRuns,
 }
 
 impl ReplayFailure {
@@ -61,9 +59,6 @@ impl ReplayFailure {
             Self::Session(error) => error.message(),
             Self::Replay(error) => error.message(),
             Self::Write(error) => error.message(),
-            Self::WorkerRuns => {
-                Message::new("a worker is running").advise("stop it, and try again")
-            }
         }
     }
 }

@@ -58,8 +58,8 @@ pub struct Options {
 }
 
 /// Runs until the stream ends, an error ends the session, or a shutdown is requested. `sources`
-/// must yield [`SinkSpec::peak_connections`] connections. Internal.
-pub async fn run_spec<S: Source>(
+/// must yield [`SinkSpec::peak_connections`] connections.
+pub async fn run<S: Source>(
     sources: impl IntoIterator<Item = S>,
     sink: impl Sink,
     options: Options,

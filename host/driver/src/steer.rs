@@ -33,6 +33,8 @@ pub struct Standing {
     pub objects: Vec<ViewIdentity>,
     /// The read and write frontiers of each entry in `objects`.
     pub frontiers: Vec<Frontiers>,
+    /// The error of the lookup, if an object is missing.
+    pub missing: Option<catalog::CatalogError>,
 }
 
 /// Why a checkpoint was not written.
@@ -72,19 +74,6 @@ pub async fn standing(
     sink: &mut impl Sink,
     config: &SessionConfig,
 ) -> Result<Standing, SessionError> {
-    Ok(standing_with_cause(source, sink, config).await?.0)
-}
-
-/// Like [`standing`], but also returns the lookup error if an object is missing. Internal.
-///
-/// # Errors
-/// Returns the same errors as [`standing`].
-#[doc(hidden)]
-pub async fn standing_with_cause(
-    source: &mut impl Source,
-    sink: &mut impl Sink,
-    config: &SessionConfig,
-) -> Result<(Standing, Option<catalog::CatalogError>), SessionError> {
     let standing = async {
         let inspection = inspect(source, &mut Writer::new(sink, None), config).await?;
         let objects = &inspection.objects;
@@ -97,12 +86,12 @@ pub async fn standing_with_cause(
             let shape = catalog::CatalogError::Shape("mz_frontiers");
             resolved.frontiers_in(&found).ok_or(shape)
         });
-        let standing = Standing {
+        Ok(Standing {
             stored: inspection.stored.clone(),
             frontiers: frontiers.collect::<Result<_, _>>()?,
             objects: identities(&inspection, config),
-        };
-        Ok((standing, inspection.missing))
+            missing: inspection.missing,
+        })
     };
     let standing = standing.await;
     sink.close().await;
@@ -119,25 +108,11 @@ pub(crate) fn identities(inspection: &Inspection, config: &SessionConfig) -> Vec
 /// Replaces the checkpoint with the one that `decide` computes from the stored checkpoint and the
 /// current objects. A running worker continues from the new checkpoint. If the worker commits in
 /// between, `decide` is called again, and must use a new nonce each time.
+/// With `accepts_environment`, it can move the sink to the Materialize environment of `source`.
 ///
 /// # Errors
 /// Returns an error if `decide` fails, or the checkpoint cannot be read or written.
 pub async fn steer(
-    source: &mut impl Source,
-    sink: &mut impl Sink,
-    config: &SessionConfig,
-    decide: impl FnMut(Option<&str>, Vec<ViewIdentity>) -> Result<Checkpoint, SteerError>,
-) -> Result<Checkpoint, SteerFailure> {
-    steer_with(source, sink, config, false, decide).await
-}
-
-/// Like [`steer`], but if `accepts_environment` is true, it can move the sink to the Materialize
-/// environment of `source`. Internal.
-///
-/// # Errors
-/// Returns the same errors as [`steer`].
-#[doc(hidden)]
-pub async fn steer_with(
     source: &mut impl Source,
     sink: &mut impl Sink,
     config: &SessionConfig,

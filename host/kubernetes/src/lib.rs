@@ -42,6 +42,4 @@ pub use controller::{DrainOptions, sink_status};
 pub use crd::custom_resource_definitions;
 pub use membership::LEASE_DURATION;
 pub use placement::preferred_pod;
-#[doc(hidden)]
-pub use pod::serve_with_drain;
 pub use pod::{PodOptions, serve};

@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 
 use crate::api::{ApiServer, Kind};
 use crate::assignment::AssignmentSource;
-use crate::controller::{Channels, Controller, DRAIN_WITHIN, DrainOptions};
+use crate::controller::{Channels, Controller, DrainOptions};
 use crate::events;
 use crate::lease::{self, Presence};
 use crate::mirror::Mirror;
@@ -41,23 +41,6 @@ pub struct PodOptions {
 /// Returns an error if the resources cannot be read or the Lease cannot be created at the start, and
 /// as [`supervise`]. Later failures of the API server are only logged.
 pub async fn serve(
-    pod: PodOptions,
-    options: SupervisorOptions,
-    shutdown: watch::Receiver<bool>,
-) -> Result<(), Failure> {
-    let drain = DrainOptions {
-        timeout: DRAIN_WITHIN,
-        deployment: None,
-    };
-    serve_with_drain(pod, drain, options, shutdown).await
-}
-
-/// As [`serve`], with other settings for the handover.
-///
-/// # Errors
-/// As [`serve`].
-#[doc(hidden)]
-pub async fn serve_with_drain(
     pod: PodOptions,
     drain: DrainOptions,
     options: SupervisorOptions,

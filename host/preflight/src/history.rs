@@ -67,7 +67,7 @@ fn short_retention(
     forecast: &Forecast<'_>,
 ) -> Finding {
     let Forecast { spec, config, .. } = *forecast;
-    let recovery = forecast.after_expiry(found);
+    let recovery = forecast.after_expiry();
     let (kept, mut needed) = (found.object.retention, config.commit_lag());
     let mut message =
         format!("keeps {kept:?} of history, but retries can delay a commit by up to {needed:?}");

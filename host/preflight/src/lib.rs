@@ -5,7 +5,6 @@
 //!
 //! Like the protocol, this crate must not contain I/O, async, a clock or randomness.
 
-mod compat;
 mod finding;
 mod history;
 mod object;
@@ -13,7 +12,6 @@ mod resume;
 #[cfg(test)]
 mod tests;
 
-pub use compat::{Seen, checkpoint, checkpoint_with, key_proof, resumability};
 pub use finding::{Finding, Level, failed};
 pub use history::{RetentionSupport, check_history};
 pub use object::{check_key, doubled_key, fitness, key, unproved_key, view, watched_key};

@@ -1,11 +1,11 @@
 use std::time::Duration;
 
-use mz_sink_protocol::catalog::Object;
-use mz_sink_protocol::catalog::{Frontiers, IdentityPolicy};
+use mz_sink_protocol::catalog::{Frontiers, IdentityPolicy, Object, ResolvedObject};
 use mz_sink_protocol::checkpoint::{Checkpoint, FORMAT};
+use mz_sink_protocol::recovery::{Forecast, Settings, SinkSpec};
 use mz_sink_protocol::session::OnHistoryLoss;
 use mz_sink_protocol::session::{SessionConfig, ViewConfig};
-use mz_sink_protocol::types::{CLOSED, Column, ColumnType, Envelope, Frontier};
+use mz_sink_protocol::types::{CLOSED, Column, ColumnType, Envelope, Frontier, View};
 
 use super::*;
 
@@ -42,17 +42,11 @@ fn config() -> SessionConfig {
     SessionConfig::new("s".into(), "sha256:0".into(), vec![view], Envelope::Upsert)
 }
 
-fn seen(object: Object) -> Seen {
-    let (view, _) = view(&object, &config().views[0], &config()).unwrap();
-    Seen {
-        view,
-        kind: "TABLE".into(),
-        object,
-    }
+fn view_of(object: &Object) -> View {
+    view(object, &config().views[0], &config()).unwrap().0
 }
 
 fn stored(frontier: Option<Frontier>) -> String {
-    let seen = seen(object());
     let checkpoint = Checkpoint {
         format: FORMAT,
         sink_id: "s".into(),
@@ -61,14 +55,17 @@ fn stored(frontier: Option<Frontier>) -> String {
         generation: 1,
         frontier,
         component: "sha256:0".into(),
-        views: vec![seen.object.identity(&seen.view, Envelope::Upsert)],
+        views: vec![object().identity(&view_of(&object()), Envelope::Upsert)],
     };
     checkpoint.encode().unwrap()
 }
 
 /// Checks `stored`, and returns the most severe finding and the frontier from which a run resumes.
 fn worst(stored: Option<&str>, config: &SessionConfig) -> (Finding, Option<Frontier>) {
-    let (findings, resumes) = checkpoint(stored, config, &[seen(object())]);
+    let spec = SinkSpec::of(config, Settings::default());
+    let objects = [ResolvedObject::new(object(), "TABLE".into())];
+    let forecast = Forecast::new(&spec, config, &objects);
+    let (findings, resumes) = check_checkpoint(&forecast, stored, &[view_of(&object())]);
     let worst = findings.into_iter().max_by_key(|finding| finding.level);
     (worst.unwrap(), resumes)
 }

@@ -9,7 +9,6 @@ use std::process::Command;
 use crate::candidate::Candidate;
 use crate::compiled::{self, run, starts};
 use crate::error::Error;
-use crate::inputs::{self, Inputs};
 use crate::language::{Language, install};
 use crate::{manifest, rust};
 
@@ -25,22 +24,11 @@ pub struct Built {
 /// Builds the project in `folder` into `out`. Default: `NAME.wasm` in the folder.
 ///
 /// The output of the tools goes to standard error. The first build can take minutes.
+/// Compilers for C, Go and scripts are first looked for in the folder `programs`.
 ///
 /// # Errors
 /// When there is no project, a tool or a dependency is missing, or a tool refuses the project.
-pub fn build(folder: &Path, out: Option<&Path>) -> Result<Built, Error> {
-    build_with(folder, out, None)
-}
-
-/// As [`build`], but compilers for C, Go and scripts are first looked for in the folder `programs`.
-///
-/// # Errors
-/// As [`build`].
-pub fn build_with(
-    folder: &Path,
-    out: Option<&Path>,
-    programs: Option<&Path>,
-) -> Result<Built, Error> {
+pub fn build(folder: &Path, out: Option<&Path>, programs: Option<&Path>) -> Result<Built, Error> {
     compile(folder, out, programs)?.install()
 }
 
@@ -128,26 +116,9 @@ fn python(project: &Path, component: &Path) -> Result<(), Error> {
     if !starts(command().args(["-c", probe])) {
         return Err(not_installed(project, Language::Python));
     }
-    let inputs = inputs::has_old_sdk(project).then(|| python_inputs(project, command()));
-    let inputs = inputs.flatten();
-    if (inputs.as_ref()).is_some_and(|inputs| inputs.are_built(project, component)) {
-        return Ok(());
-    }
     let mut tool = command();
     tool.args(["-m", "mz_sink.build", "--out"]).arg(component);
-    run("componentize-py", tool, project)?;
-    if let Some(inputs) = inputs {
-        inputs.record(project, component);
-    }
-    Ok(())
-}
-
-fn python_inputs(project: &Path, mut python: Command) -> Option<Inputs> {
-    let printed = python.args(["-c", "import sys; print(*sys.path, sep='\\n')"]);
-    let printed = printed.output().ok()?;
-    let path = String::from_utf8_lossy(&printed.stdout);
-    let path: Vec<_> = path.lines().map(|folder| project.join(folder)).collect();
-    Inputs::scan(project, &path).filter(|_| printed.status.success())
+    run("componentize-py", tool, project)
 }
 
 /// An import path that begins with the project's `sdk` folder, if its requirements name that. pip
@@ -185,7 +156,7 @@ mod tests {
         fs::write(tool.join("main.js"), append).expect("a file");
         fs::write(folder.path().join("package.json"), r#"{"name": "j"}"#).expect("a file");
         for expected in ["x", "xx"] {
-            let built = build(folder.path(), None).expect("a build");
+            let built = build(folder.path(), None, None).expect("a build");
             assert_eq!(
                 fs::read_to_string(built.component).expect("a file"),
                 expected
@@ -197,7 +168,7 @@ mod tests {
     fn dependencies_that_are_not_installed_are_told_with_the_command() {
         let folder = tempfile::tempdir().expect("a folder");
         fs::write(folder.path().join("package.json"), r#"{"name": "j"}"#).expect("a file");
-        let refused = build(folder.path(), None)
+        let refused = build(folder.path(), None, None)
             .expect_err("nothing is installed")
             .to_string();
         assert!(

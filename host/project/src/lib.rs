@@ -16,7 +16,6 @@ mod component;
 mod create;
 mod declare;
 mod error;
-mod inputs;
 mod language;
 mod manifest;
 mod name;
@@ -24,7 +23,7 @@ mod rust;
 mod stale;
 mod template;
 
-pub use build::{Built, build, build_with};
+pub use build::{Built, build};
 pub use create::{Created, create, quoted};
 pub use error::Error;
 pub use language::{Form, Language};

@@ -34,6 +34,7 @@ fn dead_letters(envelope: Envelope, rows: &[rows::Row]) -> Vec<Entry> {
                 is_event: false,
                 category: "c",
                 message: "m",
+                server_message: None,
             };
             refused.line("s")
         })

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use mz_sink_driver::{CommandFailure, SteerFailure, steer_with};
+use mz_sink_driver::{CommandFailure, SteerFailure, steer};
 use mz_sink_driver::{Source as _, look_up};
 use mz_sink_protocol::admission;
 use mz_sink_protocol::checkpoint::{Checkpoint, ViewIdentity};
@@ -158,7 +158,7 @@ async fn update_with(
 ) -> Result<Checkpoint, Failure> {
     let (mut source, mut sink) = (deployment.source(), deployment.sink()?);
     let session = deployment.session();
-    let steered = steer_with(
+    let steered = steer(
         &mut source,
         &mut sink,
         &session,

@@ -12,11 +12,11 @@ use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
 
-use mz_sink_config::{ComponentPlace, Config};
+use mz_sink_config::Config;
 use mz_sink_driver::{LetterFile, RepairHooks, ReplayFailure};
 use mz_sink_message::{Message, command, plural};
 use mz_sink_protocol::classify::ErrorClass;
-use mz_sink_protocol::dead_letter::{Entry, Selection};
+use mz_sink_protocol::dead_letter::Entry;
 use mz_sink_protocol::session::SessionError;
 use mz_sink_replay::Replayed;
 use mz_sink_replay::read::ReplayOptions;
@@ -123,42 +123,9 @@ pub fn lock(config: &Config) -> Result<Box<dyn LetterStore>, Failure> {
     Ok(Box::new(file))
 }
 
-/// Returns the selected entries, or an error if an id is unknown or ambiguous.
-pub fn entries(letters: &dyn LetterStore, selection: &Selection) -> Result<Vec<Entry>, Failure> {
-    let chosen = selection.of(&letters.letters().entries);
-    let chosen = chosen.map_err(|e| Failure::usage_with("arguments", e.message()))?;
-    Ok(chosen.into_iter().cloned().collect())
-}
-
 /// Formats a count as `1 dead letter` or `2 dead letters`.
 pub fn counted(count: usize) -> String {
     plural::counted(count, "dead letter", "dead letters")
-}
-
-/// Returns this sink's dead letters with the given `ids`, or all of them if `ids` is empty. Entries
-/// of other sinks that share the file are left out.
-fn of_sink(
-    letters: &dyn LetterStore,
-    config: &Config,
-    ids: &[String],
-) -> Result<Vec<Entry>, Failure> {
-    let selection = Selection {
-        ids: ids.to_vec(),
-        sink_id: Some(config.sink_id.clone()),
-        ..Selection::default()
-    };
-    entries(letters, &selection)
-}
-
-/// Discards the given dead letters, or all if `ids` is empty, and returns a summary. The sink must
-/// be stopped.
-///
-/// # Errors
-/// Returns an error if the file cannot be rewritten; nothing is removed then.
-pub fn discard_ids(config: &Config, ids: &[String]) -> Result<String, Failure> {
-    let mut store = lock(config)?;
-    let chosen = of_sink(&*store, config, ids)?;
-    remove(&mut *store, &chosen)
 }
 
 /// Removes entries from a locked store and returns a summary.
@@ -168,40 +135,8 @@ pub fn remove(store: &mut dyn LetterStore, chosen: &[Entry]) -> Result<String, F
     Ok(format!("{} discarded", counted(chosen.len())))
 }
 
-/// Replays the given dead letters, or all if `ids` is empty, and returns a summary. The sink must
-/// be stopped.
-///
-/// # Errors
-/// Returns an error if the rows could not be written. Their dead letters then stay in the store.
-pub async fn replay_ids(
-    component: &ComponentPlace,
-    config: &Config,
-    ids: &[String],
-) -> Result<String, Failure> {
-    let mut store = lock(config)?;
-    let chosen = of_sink(&*store, config, ids)?;
-    if chosen.is_empty() {
-        return Ok("no dead letters".into());
-    }
-    let replaying = replay_from(&mut *store, component, config.clone(), chosen, false);
-    let (text, _) = replaying.await?;
-    Ok(text.trim_end().replace('\n', "; "))
-}
-
 /// Replays entries and removes those that were written. Returns a summary, and whether all were
 /// written.
-pub async fn replay_from(
-    store: &mut dyn LetterStore,
-    component: &ComponentPlace,
-    config: Config,
-    chosen: Vec<Entry>,
-    is_dry_run: bool,
-) -> Result<(String, bool), Failure> {
-    let deployment = Deployment::load(component, config, None).await?;
-    replay_into(store, &deployment, chosen, is_dry_run).await
-}
-
-/// Does the same as [`replay_from`] for a deployment that is already loaded.
 pub async fn replay_into(
     store: &mut dyn LetterStore,
     deployment: &Deployment,

@@ -16,9 +16,7 @@ use mz_sink_protocol::evolution::SchemaPolicy;
 use mz_sink_protocol::other_rows::OtherRows;
 use mz_sink_protocol::recovery::{Keyword, SinkSpec};
 use mz_sink_protocol::retry::RetryPolicy;
-use mz_sink_protocol::session::{
-    OnFailure, OnKeyViolation, SessionConfig, SourcePolicy, ViewConfig,
-};
+use mz_sink_protocol::session::{OnFailure, OnKeyViolation, SessionConfig, ViewConfig};
 use mz_sink_protocol::typed::{self, ValueForm};
 use mz_sink_protocol::types::{Envelope, Guarantee};
 use mz_sink_sandbox::{Counts, Engine, Inspection, PluginOptions, PluginSink, SinkComponent};
@@ -227,11 +225,6 @@ impl Deployment {
             }
             _ => Vec::new(),
         }
-    }
-
-    /// Returns the policy for short history, keys and view errors.
-    pub fn source_policy(&self) -> SourcePolicy {
-        self.spec().into()
     }
 
     /// Builds the sink's [`SinkSpec`] from the configuration and the keywords in the component's

@@ -8,7 +8,7 @@ use mz_sink_message::{Message, command};
 use mz_sink_preflight::unproved_key;
 use mz_sink_protocol::catalog::Change;
 use mz_sink_protocol::ledger::Status;
-use mz_sink_protocol::recovery::{Cause, History, Recovery, SinkSpec};
+use mz_sink_protocol::recovery::{Cause, Recovery, SinkSpec};
 use mz_sink_protocol::release::Start;
 use mz_sink_protocol::session::{Notice, OnHistoryLoss, ReadPlan};
 
@@ -27,7 +27,7 @@ pub fn logger(
     spec: &SinkSpec,
     state: State,
 ) -> impl FnMut(&Notice) + Send + use<> {
-    let resyncs = spec.preferred(Cause::HistoryLost(History::Held)) == Recovery::Resync;
+    let resyncs = spec.preferred(Cause::HistoryLost) == Recovery::Resync;
     let shares_target = spec.settings().schema.shares_target();
     let mut retries = VecDeque::new();
     let mut suppressed = 0_u32;

@@ -5,7 +5,7 @@ use std::sync::{Arc, LazyLock, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 use mz_sink_driver::budget::{BudgetPools, BudgetShare};
-use mz_sink_driver::{HistoryHolds, HoldLease, NameWatch, Services, SharedCatalog, SourceOptions};
+use mz_sink_driver::{HistoryHolds, HoldLease, NameWatch, Services, SharedCatalog};
 use tokio::sync::Semaphore;
 
 use crate::deployment::Deployment;
@@ -62,15 +62,6 @@ impl UpstreamSlot {
             shares_catalog: true,
             current: Mutex::default(),
         }
-    }
-
-    /// Returns the source options for the sink's next worker, including a new history-hold lease.
-    pub fn attach(&self, deployment: &Deployment) -> SourceOptions {
-        let services = self.services(deployment);
-        let mut options = SourceOptions::new(deployment.source_policy());
-        (options.lease, options.catalog) = (services.lease, services.catalog);
-        (options.names, options.budget) = (services.names, services.budget);
-        options
     }
 
     pub(crate) fn services(&self, deployment: &Deployment) -> Services {

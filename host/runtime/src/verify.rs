@@ -170,7 +170,7 @@ fn compare_views<'a>(
         let (mut source, mut side) = (deployment.source(), deployment.source());
         let mut sink = SpawnedReadBack::new(deployment.sink()?, pacer);
         let session = deployment.session();
-        let verified = mz_sink_driver::verify_within(
+        let verified = mz_sink_driver::verify(
             &mut source,
             &mut side,
             &mut sink,

@@ -25,7 +25,6 @@
 //! `mz-sink-connect` makes the connection. This crate must not contain SQL or decide what an error means: `mz-sink-protocol` does both.
 
 mod block;
-mod compat;
 mod fetch;
 mod logins;
 #[doc(hidden)]
@@ -34,7 +33,6 @@ mod random;
 mod session;
 
 pub use block::{Row, RowBlock};
-pub use compat::{ConnectOptions, OptionsError};
 #[doc(hidden)]
 pub use random::random_seed;
 pub use session::Session;

@@ -1,6 +1,5 @@
 //! One connection to Materialize.
 
-use std::borrow::Borrow;
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -42,8 +41,7 @@ impl Session {
     ///
     /// # Errors
     /// What the server reported, or why it could not be reached or trusted.
-    pub async fn connect(options: &impl Borrow<ConnectOptions>) -> Result<Self, ServerError> {
-        let options = options.borrow();
+    pub async fn connect(options: &ConnectOptions) -> Result<Self, ServerError> {
         let connection = connect(options).await?;
         Ok(Self {
             target: options.target().to_owned(),

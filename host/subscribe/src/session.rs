@@ -159,7 +159,7 @@ async fn run_session(
         ..Services::default()
     };
     tokio::select! {
-        outcome = mz_sink_driver::run_spec(sources, sink, options, spec, services) => match outcome {
+        outcome = mz_sink_driver::run(sources, sink, options, spec, services) => match outcome {
             Outcome::Finished | Outcome::ShutDown => Ok(()),
             Outcome::Failed(error) => Err(error),
         },

@@ -66,7 +66,7 @@ pub use sessions::watch_connections;
 pub use shard::Shard;
 pub use single::run_single;
 #[doc(hidden)]
-pub use single::{run_with_record, single_record};
+pub use single::single_record;
 #[doc(hidden)]
 pub use source::SinkCatalog;
 pub use source::{DesiredStateSource, WritableDirectory};

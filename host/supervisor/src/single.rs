@@ -16,23 +16,7 @@ use crate::admin_server::AdminServer;
 /// The tenant of the one sink.
 pub(crate) const TENANT: &str = "run";
 
-/// Runs one sink until its stream ends or `shutdown` becomes true. Operators can pause and restart
-/// it; `on_start` is called before each of its workers runs.
-///
-/// # Errors
-/// Returns the first failure of a worker, which is not restarted.
-pub async fn run_single(
-    component: &ComponentPlace,
-    config: Config,
-    log: RecentLog,
-    shutdown: watch::Receiver<bool>,
-    on_start: impl Fn(&mut Worker),
-) -> Result<(), Failure> {
-    let record = single_record(&config);
-    run_with_record(record, component, config, log, shutdown, on_start).await
-}
-
-/// Creates the record in which [`run_with_record`] keeps the sink's status. Internal.
+/// Creates the record in which [`run_single`] keeps the sink's status. Internal.
 #[doc(hidden)]
 pub fn single_record(config: &Config) -> Arc<Record> {
     let name = Name {
@@ -42,12 +26,13 @@ pub fn single_record(config: &Config) -> Arc<Record> {
     Record::new(name, config.sink_id.clone(), false)
 }
 
-/// As [`run_single`], for a caller that also reads the sink's status. Internal.
+/// Runs one sink until its stream ends or `shutdown` becomes true. Operators can pause and restart
+/// it; `on_start` is called before each of its workers runs.
+/// Its status is kept in `record`.
 ///
 /// # Errors
-/// Returns the same errors as [`run_single`].
-#[doc(hidden)]
-pub async fn run_with_record(
+/// Returns the first failure of a worker, which is not restarted.
+pub async fn run_single(
     record: Arc<Record>,
     component: &ComponentPlace,
     config: Config,

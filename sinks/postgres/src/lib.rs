@@ -24,7 +24,6 @@ mod cell;
 mod changes;
 mod checkpoint;
 mod claim;
-mod compat;
 mod config;
 mod conversion;
 mod culprit;
@@ -73,7 +72,6 @@ mod trigger_source;
 mod validate;
 mod work;
 
-pub use compat::{Config, PostgresSink, TableConfig};
 pub use config::{OnExisting, OnNul, OnRemovedColumn, OnViolation, Settings, TableSettings};
 pub use mz_sink_guest::row_loss::OnRejectedSnapshot;
 pub use sink::TableSink;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use mz_sink_driver::budget::BudgetPools;
 use mz_sink_driver::{
     Checkpointed, DeadLetters, HistoryHolds, Keeper, LeaseTerms, NameWatch, Services,
-    SharedCatalog, SpillStore, replay, run_spec, steer,
+    SharedCatalog, SpillStore, replay, steer,
 };
 use mz_sink_protocol::checkpoint::Checkpoint;
 use mz_sink_protocol::chunk::Chunk;
@@ -175,7 +175,7 @@ pub(crate) fn start(sim: &Shared, target: TargetId) -> WorkerId {
                 Outcome::ShutDown
             }
             never = competitor => match never {},
-            outcome = run_spec(sources, starting.sink, options, spec, upstream) => outcome,
+            outcome = mz_sink_driver::run(sources, starting.sink, options, spec, upstream) => outcome,
         };
         match &outcome {
             Outcome::Failed(error) => {
@@ -218,7 +218,7 @@ pub(crate) fn command(sim: &Shared, dice: &mut Dice) {
                 command: seed,
                 beyond: 1 << 40,
             };
-            let steered = steer(&mut source, &mut sink, &config, |stored, _| {
+            let steered = steer(&mut source, &mut sink, &config, false, |stored, _| {
                 operator.command = operator.command.wrapping_add(1);
                 let found = stored.ok_or(SteerError::NothingCommitted)?;
                 let found = Checkpoint::parse(found, &config.sink_id)?;

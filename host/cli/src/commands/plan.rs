@@ -106,7 +106,7 @@ fn show(arguments: &Arguments, listing: &Listing) -> Result<(), Failure> {
 
 /// Shows the sinks that would change, and writes the plan if nothing speaks against it.
 fn compare(arguments: &Arguments, now: &Listing, from: &Path) -> Result<(), Failure> {
-    let comparing = plan::compare_with_warnings(&arguments.config_dir, now, from);
+    let comparing = plan::compare(&arguments.config_dir, now, from);
     let (comparison, found) = block_on(comparing)?;
     let mut text = String::new();
     for (name, change) in &comparison.changes {

@@ -12,7 +12,7 @@ use mz_sink_runtime::last_run::{LastRun, RunOutcome, RunRecorder};
 use mz_sink_runtime::once::OnceGuard;
 use mz_sink_runtime::route::Route;
 use mz_sink_runtime::{Builtin, Failure, Worker};
-use mz_sink_supervisor::{HealthPublisher, locate, run_with_record, single_record};
+use mz_sink_supervisor::{HealthPublisher, locate, run_single, single_record};
 
 use crate::commands::component;
 use crate::commands::endpoints::Endpoints;
@@ -138,7 +138,7 @@ fn start(arguments: &Arguments) -> Result<(), Failure> {
             }
         };
         let (record, mut publisher) = (single_record(&config), HealthPublisher::default());
-        let mut running = Box::pin(run_with_record(
+        let mut running = Box::pin(run_single(
             record.clone(),
             &component,
             config,

@@ -127,7 +127,7 @@ async fn serve_pod(arguments: &Arguments, options: SupervisorOptions) -> Result<
         deployment: arguments.deployment.clone(),
     };
     let shutdown = signals::watch(drain.timeout + STOP_WITHIN)?;
-    mz_sink_kubernetes::serve_with_drain(pod, drain, options, shutdown).await
+    mz_sink_kubernetes::serve(pod, drain, options, shutdown).await
 }
 
 #[cfg(server_only)]

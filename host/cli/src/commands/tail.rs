@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytesize::ByteSize;
 use clap::{Args, ValueEnum};
 use mz_sink_connect::{ConnectOptions, Names};
-use mz_sink_driver::{LiveFailure, PresentRead, SpillFiles, look_up, tail_within};
+use mz_sink_driver::{LiveFailure, PresentRead, SpillFiles, look_up};
 use mz_sink_message::{Audience, Message};
 use mz_sink_protocol::catalog::ResolvedObject;
 use mz_sink_protocol::classify::ErrorClass;
@@ -194,7 +194,7 @@ async fn tail(arguments: &Arguments) -> Result<(), Failure> {
         memory_bytes: arguments.memory.as_u64() as usize,
         spill_bytes: arguments.spill.as_u64(),
     });
-    let shown = tail_within(source, planned, live, Arc::new(spill), show, shutdown).await;
+    let shown = mz_sink_driver::tail(source, planned, live, Arc::new(spill), show, shutdown).await;
     shown.map_err(|error| match live_failure(error) {
         failure if has_unknown_key => {
             let names = mz_sink_message::names::quoted(&names);

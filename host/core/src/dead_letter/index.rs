@@ -156,6 +156,7 @@ impl Index {
             is_event: true,
             category: KEY_VIOLATION,
             message: RESOLVED,
+            server_message: None,
         };
         let puts = (0..delivered.rows()).filter(|row| delivered.op(*row) == Op::Put);
         let resolved = puts.filter(is_withheld);

@@ -35,6 +35,7 @@ fn written() -> String {
             is_event: false,
             category: "too-long",
             message: "the text is too long",
+            server_message: None,
         };
         String::from_utf8(refused.line("orders-search")).unwrap()
     };
@@ -74,6 +75,7 @@ fn a_tombstone_clears_only_the_key_violations_that_have_ended() {
             is_event: false,
             category,
             message: "",
+            server_message: None,
         };
         String::from_utf8(refused.line(sink_id)).unwrap()
     };
@@ -132,6 +134,7 @@ fn a_rejection_and_a_key_violation_at_the_same_position_are_both_kept() {
             is_event: false,
             category,
             message: "",
+            server_message: None,
         };
         String::from_utf8(refused.line("s")).unwrap()
     });
@@ -334,6 +337,7 @@ fn a_withheld_row_stays_until_a_later_put_of_the_same_values() {
             is_event: true,
             category: KEY_VIOLATION,
             message: WITHHELD,
+            server_message: None,
         };
         file.push(refused.line("s"));
     }

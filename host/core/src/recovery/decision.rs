@@ -21,7 +21,7 @@ pub enum Cause {
     /// The view needs a snapshot, because it is new to the target, or because an operator command
     /// or `source.refollow` requests a snapshot.
     Requested,
-    HistoryLost(History),
+    HistoryLost,
     ViewError,
     /// A different object has taken the view's name, with the same columns and stored settings.
     Swapped,
@@ -34,14 +34,6 @@ pub enum Cause {
     /// The committed frontier, which all views of the sink share, moves back so that another view
     /// can be read in full.
     Rewound,
-}
-
-/// The mechanism that keeps an object's history: its own retention, or a read transaction that the
-/// host holds open.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum History {
-    Retained,
-    Held,
 }
 
 /// Whether the ledger is an accurate record of the target's rows.
@@ -87,9 +79,9 @@ pub fn decide(spec: &SinkSpec, cause: Cause, ledger: LedgerState, timing: Timing
     };
     match cause {
         Cause::Nothing => Resume,
-        Cause::HistoryLost(history) => match (spec.strategy, history) {
-            (Strategy::Resync, _) => resync,
-            (Strategy::Snapshot, _) | (Strategy::SnapshotIfHeld, History::Held) => Snapshot,
+        Cause::HistoryLost => match spec.strategy {
+            Strategy::Resync => resync,
+            Strategy::Snapshot => Snapshot,
             _ => configured,
         },
         Cause::ViewError if spec.settings.on_view_error == OnViewError::Stall => Stop,

@@ -1,6 +1,6 @@
 //! Derives the situation of a view from the checkpoint and the catalog.
 
-use super::decision::{Cause, History, LedgerState, Recovery, Timing, decide};
+use super::decision::{Cause, LedgerState, Recovery, Timing, decide};
 use super::spec::{Keyword, SinkSpec};
 use crate::catalog::{CatalogError, Change, Reconciled, ResolvedObject};
 use crate::checkpoint::{Checkpoint, ViewIdentity};
@@ -49,18 +49,9 @@ impl<'a> Forecast<'a> {
         decide(self.spec, cause, self.ledger, timing)
     }
 
-    /// Returns the recovery that the sink would use if this object's history expired.
-    pub fn after_expiry(&self, found: &ResolvedObject) -> Recovery {
-        self.decide(self.expiry(found), 0)
-    }
-
-    pub(crate) fn expiry(&self, found: &ResolvedObject) -> Cause {
-        if found.object.retention < self.config.commit_lag() && self.spec.holds(found, self.config)
-        {
-            Cause::HistoryLost(History::Held)
-        } else {
-            Cause::HistoryLost(History::Retained)
-        }
+    /// Returns the recovery that the sink would use if an object's history expired.
+    pub fn after_expiry(&self) -> Recovery {
+        self.decide(Cause::HistoryLost, 0)
     }
 
     /// Returns whether at least one object's frontier advances with the wall clock.
@@ -204,7 +195,7 @@ impl<'a> Forecast<'a> {
             found.object.check_resumable(from, &stored.views)?;
             let read = found.object.frontiers.map_or(0, |frontiers| frontiers.read);
             if resume_as_of(from) < read && from != CLOSED {
-                cause = self.expiry(found);
+                cause = Cause::HistoryLost;
             }
         }
         Ok((cause, self.decide(cause, from), now.changes))

@@ -73,8 +73,7 @@ pub struct Settings {
     pub retry_attempts: u32,
     pub key_check: KeyCheck,
     /// Whether a key that is found to be duplicated stays in the target. If so, its dead letter is
-    /// cleared once the key is unique again. It is false only for a driver that uses the released
-    /// `SourcePolicy`, which deletes the key and keeps the dead letter.
+    /// cleared once the key is unique again. Otherwise the key is deleted, and its dead letter stays.
     pub keeps_duplicated_keys: bool,
     /// The size in bytes above which a snapshot is streamed to the sink instead of being buffered
     /// first.
@@ -92,9 +91,6 @@ pub(crate) enum Strategy {
     /// Like `Resync`, except that lost history is handled as [`Settings::on_history_loss`] says.
     ResyncChanges,
     Snapshot,
-    /// Acts as `Snapshot` for objects whose history the host holds, and as `Configured` for other
-    /// objects. Only the compatibility type `SourcePolicy` selects this strategy.
-    SnapshotIfHeld,
     /// Keeps no ledger, and handles lost history as [`Settings::on_history_loss`] says.
     Configured,
 }
@@ -140,6 +136,17 @@ impl SinkSpec {
             keywords,
             strategy,
         }
+    }
+
+    /// Builds the spec of a sink that declares nothing, and whose objects `config` names.
+    pub fn of(config: &SessionConfig, settings: Settings) -> Self {
+        let names = config.views.iter().map(|view| view.object.clone());
+        let settings = Settings {
+            objects: names.map(ObjectRef::Named).collect(),
+            on_history_loss: config.on_history_loss,
+            ..settings
+        };
+        Self::resolve(settings, config.guarantee, Vec::new())
     }
 
     pub fn settings(&self) -> &Settings {

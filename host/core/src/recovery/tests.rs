@@ -1,15 +1,14 @@
 use super::*;
 use crate::evolution::SchemaPolicy;
-use crate::session::{OnHistoryLoss, OnViewError, SessionConfig, SourcePolicy};
-use crate::types::{Envelope, Guarantee};
+use crate::session::{OnHistoryLoss, OnViewError};
+use crate::types::Guarantee;
 
 const SINKS: [&str; 5] = ["table", "cache", "index", "events", "state"];
 const SETTINGS: [&str; 5] = ["unset", "resync", "stop", "resnapshot", "skip"];
-const CAUSES: [(&str, Cause); 10] = [
+const CAUSES: [(&str, Cause); 9] = [
     ("nothing", Cause::Nothing),
     ("requested", Cause::Requested),
-    ("lost", Cause::HistoryLost(History::Retained)),
-    ("lost", Cause::HistoryLost(History::Held)),
+    ("lost", Cause::HistoryLost),
     ("error", Cause::ViewError),
     ("swapped", Cause::Swapped),
     ("reshaped", Cause::Reshaped),
@@ -129,37 +128,4 @@ fn every_configuration_and_situation_has_the_decision_in_the_table() {
         }
     }
     assert!(unused.is_empty(), "{unused:?}");
-}
-
-#[test]
-fn a_released_policy_keeps_everything_that_decisions_depend_on() {
-    for names in configurations() {
-        let mut spec = resolve(names, OnViewError::Wait);
-        spec.settings.allowed_objects = Some(vec!["db.tenant.*".into()]);
-        spec.keywords.insert(0, Keyword::RestartsSnapshots);
-        spec.keywords.insert(0, Keyword::TracksProgress);
-        let config = SessionConfig {
-            guarantee: spec.guarantee,
-            on_history_loss: spec.settings.on_history_loss,
-            ..SessionConfig::new("s".into(), "d".into(), Vec::new(), Envelope::Upsert)
-        };
-        let converted = SourcePolicy::from(spec.clone()).to_spec(&config);
-        assert_eq!(format!("{converted:?}"), format!("{spec:?}"));
-    }
-}
-
-#[test]
-fn a_released_policy_can_ask_for_snapshots_of_held_objects_only() {
-    let mut policy = SourcePolicy::default();
-    policy.resnapshots_held = true;
-    let config = SessionConfig::new("s".into(), "d".into(), Vec::new(), Envelope::Upsert);
-    let decide = |history| {
-        policy
-            .to_spec(&config)
-            .preferred(Cause::HistoryLost(history))
-    };
-    assert_eq!(
-        [History::Held, History::Retained].map(decide),
-        [Recovery::Snapshot, Recovery::Stop]
-    );
 }

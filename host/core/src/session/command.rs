@@ -59,9 +59,6 @@ pub enum Event {
     SpillFailed(String),
     /// The response to [`Command::DeadLetter`]. After an error, no later frontier may be committed.
     DeadLettered(Result<(), String>),
-    /// Equivalent to [`Self::DeadLettered`] with an error. Kept for compatibility with the first
-    /// release.
-    DeadLetterFailed(String),
     /// A report from the driver about the state of the ledger. Internal.
     #[doc(hidden)]
     Ledger(ledger::Report),

@@ -32,7 +32,6 @@ mod identify;
 mod key_watch;
 mod load;
 mod once;
-mod policy;
 mod progress;
 mod reader;
 mod recover;
@@ -56,7 +55,6 @@ pub use config::{
     KeyCheck, Now, OnFailure, OnHistoryLoss, OnKeyViolation, OnViewError, SessionConfig, ViewConfig,
 };
 pub use error::{FailedCall, SessionError};
-pub use policy::SourcePolicy;
 #[doc(hidden)]
 pub use subscription::ViewReader;
 
@@ -66,9 +64,9 @@ use crate::decode::Fields;
 use crate::hold::ResumePoint;
 use crate::ledger::GapCause;
 use crate::planted::{self, Planted};
-use crate::recovery::SinkSpec;
+use crate::recovery::{Settings, SinkSpec};
 use crate::types::{Frontier, Timestamp};
-use context::{PriorRun, RunContext};
+use context::RunContext;
 use event_context::Context;
 use identify::FirstOpen;
 use reader::Reader;
@@ -129,22 +127,11 @@ impl Session {
     /// Creates a session that has not started. `seed` must differ between workers, because
     /// checkpoint nonces and retry jitter are derived from it.
     pub fn new(config: SessionConfig, seed: u64) -> Self {
-        Self::with_policy(config, SourcePolicy::default(), seed)
+        let spec = SinkSpec::of(&config, Settings::default());
+        Self::with_spec(spec, config, RunContext::default(), seed)
     }
 
-    /// Creates a session like [`Self::new`], with the source-side settings in `policy`.
-    pub fn with_policy(config: SessionConfig, policy: SourcePolicy, seed: u64) -> Self {
-        let context = RunContext {
-            shares_catalog: policy.shares_catalog,
-            watches_names: false,
-            is_once: false,
-            prior: policy.has_connected.then_some(PriorRun::Connected),
-        };
-        Self::with_spec(policy.to_spec(&config), config, context, seed)
-    }
-
-    /// Creates a session from a full [`SinkSpec`]. The other constructors delegate to this one.
-    /// Internal.
+    /// Creates a session from a full [`SinkSpec`]. Internal.
     #[doc(hidden)]
     pub fn with_spec(
         spec: SinkSpec,
@@ -318,7 +305,7 @@ impl Session {
             }
             Event::SpillFailed(message) => self.fail(SessionError::Spill(message)),
             Event::DeadLettered(Ok(())) => cx.confirm_dead_letter(),
-            Event::DeadLettered(Err(message)) | Event::DeadLetterFailed(message) => {
+            Event::DeadLettered(Err(message)) => {
                 self.has_lost_dead_letter = true;
                 self.fail(SessionError::DeadLetter(message));
             }

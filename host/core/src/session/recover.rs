@@ -34,9 +34,7 @@ impl Session {
             let found = &self.reader.objects()[view];
             let object = found.object.name();
             let situation = match cause {
-                GapCause::HistoryLost | GapCause::DuplicateKeys => {
-                    self.reader.forecast().expiry(found)
-                }
+                GapCause::HistoryLost | GapCause::DuplicateKeys => Cause::HistoryLost,
                 GapCause::Swap | GapCause::AddedColumns => Cause::Swapped,
                 GapCause::ViewError => Cause::ViewError,
                 GapCause::Interrupted | GapCause::LateDelete => Cause::Interrupted,

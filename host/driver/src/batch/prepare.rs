@@ -162,6 +162,7 @@ impl Prepare {
                 is_event: self.mode.sends_events(),
                 category: &dead.category,
                 message: &dead.message,
+                server_message: None,
             });
             if dead.category == KEY_VIOLATION {
                 self.dead_letters

@@ -84,23 +84,15 @@ impl Rejections {
 
 impl DeadLetters for Rejections {
     fn keep(&self, refused: &Refused<'_>) -> io::Result<u64> {
-        self.keep_with_server_message(refused, None)
-    }
-
-    fn keep_with_server_message(
-        &self,
-        refused: &Refused<'_>,
-        server_message: Option<&str>,
-    ) -> io::Result<u64> {
         self.insert(refused.view, refused.chunk, refused.row);
         if !self.resync_of.contains(&refused.chunk.view) {
-            return self.log.keep_with_server_message(refused, server_message);
+            return self.log.keep(refused);
         }
         let marked = Refused {
             is_snapshot: self.are_repeated,
             message: &format!("{}{IN_RESYNC}", refused.message),
             ..*refused
         };
-        self.log.keep_with_server_message(&marked, server_message)
+        self.log.keep(&marked)
     }
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use mz_sink_protocol::recovery::{Cause, History, Recovery, SinkSpec};
+use mz_sink_protocol::recovery::{Cause, Recovery, SinkSpec};
 use mz_sink_protocol::session::{Notice, Session};
 use tokio::time::Instant;
 
@@ -26,7 +26,7 @@ impl Reporter {
         spec: &SinkSpec,
         id: String,
     ) -> Self {
-        let recovery = spec.preferred(Cause::HistoryLost(History::Retained));
+        let recovery = spec.preferred(Cause::HistoryLost);
         progress.set_closes_gaps(recovery != Recovery::Stop);
         progress.begin();
         Self {

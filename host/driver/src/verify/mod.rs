@@ -141,20 +141,6 @@ pub async fn verify<S: Source>(
     sink: &mut impl ReadBack,
     config: &SessionConfig,
     options: &VerifyOptions<'_>,
-    progress: &VerifyProgress,
-) -> Result<Vec<Verified>, VerifyFailure> {
-    let limits = VerifyLimits::default();
-    verify_within(source, side, sink, config, options, &limits, progress).await
-}
-
-/// Like [`verify`], with the additional `limits` of a comparison that a worker runs. Internal.
-#[doc(hidden)]
-pub async fn verify_within<S: Source>(
-    source: &mut S,
-    side: &mut S,
-    sink: &mut impl ReadBack,
-    config: &SessionConfig,
-    options: &VerifyOptions<'_>,
     limits: &VerifyLimits,
     progress: &VerifyProgress,
 ) -> Result<Vec<Verified>, VerifyFailure> {

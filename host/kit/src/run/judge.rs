@@ -161,7 +161,7 @@ impl<T: Target> Run<'_, T> {
         let mut limits = VerifyLimits::default();
         limits.shares_target = self.target.features().never_deletes;
         limits.is_leased = self.target.features().never_deletes || self.target.features().seeds;
-        let verified = mz_sink_driver::verify_within(
+        let verified = mz_sink_driver::verify(
             &mut feed,
             &mut side,
             &mut sink,

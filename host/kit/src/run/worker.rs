@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use mz_sink_driver::ledger::LedgerOptions;
-use mz_sink_driver::{Options, Services, Sink, run_spec};
+use mz_sink_driver::{Options, Services, Sink};
 use mz_sink_protocol::catalog::CatalogError;
 use mz_sink_protocol::session::{Notice, Outcome, SessionError};
 use tokio::sync::{mpsc, watch};
@@ -67,7 +67,13 @@ impl Worker {
             ..Services::default()
         };
         Self {
-            task: tokio::spawn(run_spec(feeds, sink, options, run.spec(), services)),
+            task: tokio::spawn(mz_sink_driver::run(
+                feeds,
+                sink,
+                options,
+                run.spec(),
+                services,
+            )),
             tap,
             shutdown,
             news,

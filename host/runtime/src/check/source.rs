@@ -198,7 +198,7 @@ pub(super) async fn probe_subscriptions(
         // Roll back even after an error, because a failed transaction stays open.
         let _ = look_up::run(source, "ROLLBACK").await;
         let name = object.name();
-        let recovers = forecast.after_expiry(found) != Recovery::Stop;
+        let recovers = forecast.after_expiry() != Recovery::Stop;
         let failed = |text: String| Finding::bad("subscribe", &name, Level::Error, text);
         report.add(match tried {
             // Without retention, the view's history can expire after an earlier check found it

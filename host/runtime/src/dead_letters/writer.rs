@@ -103,19 +103,10 @@ impl DeadLetters for NoStore {
 
 impl DeadLetters for WorkerDeadLetters {
     fn keep(&self, refused: &Refused<'_>) -> io::Result<u64> {
-        self.keep_with_server_message(refused, None)
-    }
-
-    fn keep_with_server_message(
-        &self,
-        refused: &Refused<'_>,
-        server_message: Option<&str>,
-    ) -> io::Result<u64> {
         if let Some(open_keys) = &self.open_keys {
             open_keys.rejected(&self.log.sink_id, refused);
         }
-        self.open()?
-            .keep_with_server_message(refused, server_message)
+        self.open()?.keep(refused)
     }
 
     fn summarize(&self) {

@@ -207,7 +207,7 @@ impl Run<'_> {
         let connections = self.spec.peak_connections(&options.session);
         let sources = (0..connections).map(|_| deployment.source());
         let findings = sink.sink.0.findings();
-        let session = mz_sink_driver::run_spec(sources, sink, options, self.spec.clone(), services);
+        let session = mz_sink_driver::run(sources, sink, options, self.spec.clone(), services);
         let (is_once, batches) = (self.once.is_some(), self.progress.snapshot().batches);
         let outcome = match self.verifier.as_mut().filter(|_| !is_once) {
             Some(verifier) => verifier.beside(session).await,

@@ -30,16 +30,11 @@ pub struct Comparison {
 }
 
 /// Plans replacing `config_dir`, whose listing is `now`, with `from`. Blocks while it compiles.
+/// Also returns the warnings about the proposed directory.
 ///
 /// # Errors
 /// Returns an error if a directory or the component cache is unusable.
-pub async fn compare(config_dir: &Path, now: &Listing, from: &Path) -> Result<Comparison, Failure> {
-    Ok(compare_with_warnings(config_dir, now, from).await?.0)
-}
-
-/// Like [`compare`], but also returns the warnings about the proposed directory. Internal.
-#[doc(hidden)]
-pub async fn compare_with_warnings(
+pub async fn compare(
     config_dir: &Path,
     now: &Listing,
     from: &Path,

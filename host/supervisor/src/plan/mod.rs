@@ -10,6 +10,6 @@ mod file;
 pub use apply::{Applied, apply};
 pub use compare::{Comparison, compare, config_errors};
 pub use diff::Change;
-pub use file::{Files, Plan};
 #[doc(hidden)]
-pub use {compare::compare_with_warnings, dry_run::review};
+pub use dry_run::review;
+pub use file::{Files, Plan};

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use mz_sink_driver::ledger::{LedgerOptions, MemoryLedger};
 use mz_sink_driver::{
-    Checkpointed, DeadLetters, Keeper, LeaseTerms, RepairHooks, Services, rewrite, run_spec,
+    Checkpointed, DeadLetters, Keeper, LeaseTerms, RepairHooks, Services, rewrite,
 };
 use mz_sink_protocol::admission::bind_component;
 use mz_sink_protocol::catalog::ObjectRef;
@@ -173,7 +173,7 @@ impl Deployment {
         let letters = Arc::new(process.clone());
         let options = options::options(config, seed, letters, Box::new(|_| {}), shutdown);
         self.execute(&process, async {
-            match run_spec(sources, sink, options, spec, services).await {
+            match mz_sink_driver::run(sources, sink, options, spec, services).await {
                 Outcome::Finished => Ok(()),
                 Outcome::ShutDown => Err("shut-down".into()),
                 Outcome::Failed(SessionError::SinkPermanent(call)) => Err(call.failure.code),

@@ -125,11 +125,11 @@ impl Reader {
     }
 
     fn after_history_loss(&self, view: usize) -> Recovery {
-        let cause = self
-            .objects
-            .get(view)
-            .map(|found| self.forecast().expiry(found));
-        cause.map_or(Recovery::Stop, |cause| self.spec.preferred(cause))
+        if view < self.objects.len() {
+            self.spec.preferred(crate::recovery::Cause::HistoryLost)
+        } else {
+            Recovery::Stop
+        }
     }
 
     fn rereads_held(&self, view: usize) -> bool {

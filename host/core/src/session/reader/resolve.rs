@@ -345,7 +345,7 @@ impl Reader {
                 .holds(found, &self.config)
                 .then(|| Notice::HoldingHistory {
                     object: object.clone(),
-                    policy: match self.forecast().after_expiry(found) {
+                    policy: match self.forecast().after_expiry() {
                         Recovery::Snapshot => OnHistoryLoss::Resnapshot,
                         _ => self.spec.settings.on_history_loss,
                     },

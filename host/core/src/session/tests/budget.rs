@@ -12,10 +12,10 @@ pub(super) fn describe(command: &Command) -> String {
     }
 }
 
-fn policy() -> SourcePolicy {
-    let mut policy = SourcePolicy::default();
-    policy.origin.0.memory_budget = Some(MemoryBudget::new(1 << 20));
-    policy
+fn setup() -> Setup {
+    let mut setup = Setup::default();
+    setup.settings.memory_budget = Some(MemoryBudget::new(1 << 20));
+    setup
 }
 
 /// Claims a sink that is committed up to 1,000,000, and returns the commands that follow the claim.
@@ -27,7 +27,7 @@ fn claim(script: &mut Script) -> Vec<String> {
 /// Claims a sink as [`claim`] does, on an object with an hour of retention and the write frontier
 /// `write`.
 fn resuming(write: &'static str) -> (Script, Vec<String>) {
-    let mut script = Script::with_policy(config(), policy());
+    let mut script = Script::with_setup(config(), setup());
     script.catalog.frontiers = Some(["0", write]);
     assert_eq!(script.source(), ["open"]);
     let commands = claim(&mut script);
@@ -96,11 +96,11 @@ fn history_that_only_a_predecessor_holds_is_read_at_once_and_in_one_piece() {
 
 #[test]
 fn a_queued_resume_keeps_its_hold_and_its_backlog_grows() {
-    let holding = SourcePolicy {
+    let holding = Setup {
         hold_limit: Some(15 * MINUTE),
-        ..policy()
+        ..setup()
     };
-    let mut script = Script::with_policy(config(), holding);
+    let mut script = Script::with_setup(config(), holding);
     script.catalog.retention = "1000";
     script.catalog.frontiers = Some(["900000", "1020000"]);
     script.source();
@@ -136,7 +136,7 @@ fn a_stop_or_a_lost_connection_releases_the_reservation() {
 
 #[test]
 fn a_snapshot_of_unknown_size_reserves_the_whole_pool() {
-    let mut script = Script::with_policy(config(), policy());
+    let mut script = Script::with_setup(config(), setup());
     script.source();
     script.on(Event::SinkOpened(Ok(None)));
     assert_eq!(script.on(Event::Written(Ok(()))), ["reserve 768 KiB"]);

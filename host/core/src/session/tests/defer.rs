@@ -88,6 +88,6 @@ fn a_shutdown_does_not_wait_for_a_retry_after_its_deadline() {
 fn a_failure_ends_the_session_at_once() {
     let mut script = writing(Guarantee::AtLeastOnce);
     script.on(deferral());
-    let commands = script.on(Event::DeadLetterFailed("the disk is full".into()));
+    let commands = script.on(Event::DeadLettered(Err("the disk is full".into())));
     assert!(commands.last().unwrap().starts_with("stop"), "{commands:?}");
 }

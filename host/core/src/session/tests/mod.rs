@@ -20,6 +20,7 @@ mod write;
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use super::context::PriorRun;
 use super::*;
 use crate::batch::Failure;
 use crate::catalog::{IdentityPolicy, Table};
@@ -205,13 +206,42 @@ struct Script {
     is_disk_slow: bool,
 }
 
+/// The settings of a scripted session that its [`SessionConfig`] lacks.
+#[derive(Default)]
+struct Setup {
+    settings: Settings,
+    hold_limit: Option<Duration>,
+    /// Whether lost history leads to a snapshot.
+    takes_snapshots: bool,
+    is_target_volatile: bool,
+    has_connected: bool,
+}
+
+impl Setup {
+    fn spec(self, config: &SessionConfig) -> SinkSpec {
+        let mut spec = SinkSpec::of(config, self.settings);
+        spec.hold_limit = self.hold_limit;
+        if self.takes_snapshots {
+            spec.strategy = crate::recovery::Strategy::Snapshot;
+        }
+        if self.is_target_volatile {
+            spec.keywords.push(crate::recovery::Keyword::Volatile);
+        }
+        spec
+    }
+}
+
 impl Script {
     fn new(config: SessionConfig) -> Self {
-        Self::with_policy(config, SourcePolicy::default())
+        Self::with_setup(config, Setup::default())
     }
 
-    fn with_policy(config: SessionConfig, policy: SourcePolicy) -> Self {
-        let mut session = Session::with_policy(config, policy, 7);
+    fn with_setup(config: SessionConfig, setup: Setup) -> Self {
+        let context = RunContext {
+            prior: setup.has_connected.then_some(PriorRun::Connected),
+            ..RunContext::default()
+        };
+        let mut session = Session::with_spec(setup.spec(&config), config, context, 7);
         session.start(Duration::ZERO);
         Self {
             session,

@@ -4,18 +4,16 @@ use super::*;
 
 /// Starts a run-once session against a server whose current timestamp is 200.
 fn started(config: SessionConfig) -> Script {
-    let policy = SourcePolicy {
-        on_view_error: OnViewError::Wait,
-        schema: crate::evolution::SchemaPolicy::following(),
-        ..SourcePolicy::default()
-    };
+    let mut setup = Setup::default();
+    setup.settings.on_view_error = OnViewError::Wait;
+    setup.settings.schema = crate::evolution::SchemaPolicy::following();
     let context = RunContext {
         is_once: true,
         prior: Some(PriorRun::ReadObjects),
         ..RunContext::default()
     };
     let mut script = Script::new(config.clone());
-    script.session = Session::with_spec(policy.to_spec(&config), config, context, 7);
+    script.session = Session::with_spec(setup.spec(&config), config, context, 7);
     script.session.start(Duration::ZERO);
     script.catalog.time = Ok("200");
     script

@@ -3,17 +3,20 @@
 
 use super::*;
 
-fn holding() -> SourcePolicy {
-    SourcePolicy {
+fn holding() -> Setup {
+    Setup {
         hold_limit: Some(Duration::from_secs(900)),
-        resnapshots_held: true,
-        retries_while_held: true,
-        ..SourcePolicy::default()
+        takes_snapshots: true,
+        settings: Settings {
+            retry_attempts: u32::MAX,
+            ..Settings::default()
+        },
+        ..Setup::default()
     }
 }
 
 fn awaiting_hold() -> Script {
-    let mut script = Script::with_policy(config(), holding());
+    let mut script = Script::with_setup(config(), holding());
     script.catalog.retention = "1000";
     assert_eq!(script.source(), ["hold 1"]);
     script
@@ -44,9 +47,9 @@ fn reconnect(script: &mut Script) -> Vec<String> {
 #[test]
 fn a_restarted_worker_retries_its_first_connection() {
     for has_connected in [false, true] {
-        let mut script = Script::with_policy(
+        let mut script = Script::with_setup(
             config(),
-            SourcePolicy {
+            Setup {
                 has_connected,
                 ..holding()
             },
@@ -61,7 +64,7 @@ fn a_restarted_worker_retries_its_first_connection() {
 
 #[test]
 fn enough_retention_needs_no_hold_and_a_missing_hold_does_not_block_the_start() {
-    assert_eq!(Script::with_policy(config(), holding()).source(), ["open"]);
+    assert_eq!(Script::with_setup(config(), holding()).source(), ["open"]);
     assert_eq!(awaiting_hold().later(), ["open"]);
 }
 
@@ -112,9 +115,9 @@ fn a_target_that_asks_to_wait_is_retried_as_long_without_holds() {
         (None, throttled(1000), 900..960),
         (None, failure("down"), 0..304),
     ] {
-        let mut script = Script::with_policy(
+        let mut script = Script::with_setup(
             config(),
-            SourcePolicy {
+            Setup {
                 hold_limit,
                 ..holding()
             },
@@ -135,10 +138,13 @@ fn a_key_is_inferred_or_reported_by_what_the_plan_proves() {
     let start = |key: &[&str], keys, key_check| {
         let mut config = config();
         config.views[0].key = key.iter().map(ToString::to_string).collect();
-        let mut script = Script::with_policy(
+        let mut script = Script::with_setup(
             config,
-            SourcePolicy {
-                key_check,
+            Setup {
+                settings: Settings {
+                    key_check,
+                    ..holding().settings
+                },
                 ..holding()
             },
         );
@@ -178,11 +184,9 @@ fn an_inferred_key_cannot_change_silently() {
 
 #[test]
 fn waiting_for_a_healthy_view_outlasts_the_retry_budget() {
-    let policy = SourcePolicy {
-        on_view_error: OnViewError::Wait,
-        ..holding()
-    };
-    let mut script = Script::with_policy(config(), policy);
+    let mut setup = holding();
+    setup.settings.on_view_error = OnViewError::Wait;
+    let mut script = Script::with_setup(config(), setup);
     script.source();
     let mut script = resume(script);
     let error = server_error("XX000", "Evaluation error: division by zero");
@@ -317,16 +321,16 @@ fn a_following_sink_that_has_run_before_waits_for_a_missing_view() {
         (true, None, false),
         (false, Some(PriorRun::ReadObjects), false),
     ] {
-        let mut policy = SourcePolicy::default();
+        let mut setup = Setup::default();
         if follows {
-            policy.schema = crate::evolution::SchemaPolicy::following();
+            setup.settings.schema = crate::evolution::SchemaPolicy::following();
         }
         let context = RunContext {
             prior,
             ..RunContext::default()
         };
         let mut script = Script::new(config());
-        script.session = Session::with_spec(policy.to_spec(&config()), config(), context, 7);
+        script.session = Session::with_spec(setup.spec(&config()), config(), context, 7);
         script.session.start(Duration::ZERO);
         script.catalog.exists = false;
         let commands = script.source();

@@ -5,11 +5,11 @@ use super::*;
 /// Returns a script whose worker (epoch 2, frontier 100) is reopening the sink after its commit
 /// conflicted with the checkpoint `found`.
 fn after_loss(found: Option<String>) -> Script {
-    let policy = SourcePolicy {
+    let setup = Setup {
         is_target_volatile: true,
-        ..SourcePolicy::default()
+        ..Setup::default()
     };
-    let mut script = Script::with_policy(config(), policy);
+    let mut script = Script::with_setup(config(), setup);
     script.source();
     script.on(Event::SinkOpened(Ok(text(&checkpoint(1, Some(100))))));
     script.on(Event::Written(Ok(())));

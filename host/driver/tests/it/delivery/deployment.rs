@@ -8,7 +8,7 @@ use mz_sink_driver::ledger::{LedgerOptions, LedgerStore as _, MemoryLedger, Upda
 use mz_sink_driver::state::{IdentifyFuture, Identity, Intent, Opening, SinkState};
 use mz_sink_driver::{
     Checkpointed, DeadLetters, Keeper, LeaseTerms, Options, Progress, RepairHooks, Services,
-    SpillFiles, rewrite, run_spec,
+    SpillFiles, rewrite,
 };
 use mz_sink_protocol::catalog::ObjectRef;
 use mz_sink_protocol::checkpoint::Checkpoint;
@@ -357,7 +357,7 @@ impl Deployment {
             shutdown,
             sink_threads: None,
         };
-        run_spec(sources, sink, options, spec, services).await
+        mz_sink_driver::run(sources, sink, options, spec, services).await
     }
 
     pub async fn run(&self, requests: u64, stop: Stop) -> bool {

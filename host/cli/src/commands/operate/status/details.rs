@@ -79,22 +79,22 @@ impl<'a> Details<'a> {
         // Looking at a sink must not replace the failure that has stopped it.
         let (mut source, mut sink) = (deployment.source(), deployment.unrecorded_sink()?);
         let session = deployment.session();
-        let standing = mz_sink_driver::standing_with_cause(&mut source, &mut sink, &session).await;
+        let standing = mz_sink_driver::standing(&mut source, &mut sink, &session).await;
         let lacks_view = standing.is_err();
-        let (standing, missing) = match standing {
+        let standing = match standing {
             // Nothing has recorded the views to open the sink with, but it has a worker.
             Err(SessionError::Catalog(error @ CatalogError::Unknown(_))) if worker.is_some() => {
-                let empty = Standing {
+                Standing {
                     stored: None,
                     objects: Vec::new(),
                     frontiers: Vec::new(),
-                };
-                (empty, Some(error))
+                    missing: Some(error),
+                }
             }
             found => found.map_err(|error| checkpoint_ops::session_failure(&error))?,
         };
         let mut status = Self::new(deployment, &sink, &standing)?;
-        status.position.missing = missing.as_ref().map(missing_view);
+        status.position.missing = standing.missing.as_ref().map(missing_view);
         status.set_worker(worker);
         let (stale, skew_ms) = stale_check.run(deployment, &standing).await;
         status.position.stale = stale["text"].as_str().map(String::from);
