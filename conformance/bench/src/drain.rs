@@ -8,8 +8,8 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, ensure};
 use mz_sink_connect::{ConnectOptions, Names};
-use mz_sink_protocol::batch::{BatchRows, Failure, PullError, SinkError};
-use mz_sink_protocol::types::View;
+use mz_sink_core::batch::{BatchRows, Failure, PullError, SinkError};
+use mz_sink_core::types::View;
 use tokio::sync::mpsc;
 
 use crate::blind_store::BlindStore;

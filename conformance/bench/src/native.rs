@@ -6,17 +6,17 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::Context as _;
 use mz_sink_connect::{ConnectOptions, Names};
+use mz_sink_core::batch::{BatchRows, Failure, SinkError};
+use mz_sink_core::chunk as core_chunk;
+use mz_sink_core::recovery::{Settings, SinkSpec};
+use mz_sink_core::session::{SessionConfig, ViewConfig};
+use mz_sink_core::types::{self as core_types, Envelope};
 use mz_sink_driver::{LogDeadLetters, Options, Progress, SpillFiles};
 use mz_sink_guest::{
     Batch, Chunk, ChunkParts, Clock, Column, ColumnData, ColumnType, Context, Error, Exchange,
     Http, HttpError, Info, Level, Log, PackedBytes, PackedTexts, PullError, Request, Response,
     Sink, Values, View,
 };
-use mz_sink_protocol::batch::{BatchRows, Failure, SinkError};
-use mz_sink_protocol::chunk as core_chunk;
-use mz_sink_protocol::recovery::{Settings, SinkSpec};
-use mz_sink_protocol::session::{SessionConfig, ViewConfig};
-use mz_sink_protocol::types::{self as core_types, Envelope};
 use mz_sink_runtime::materialize::Materialize;
 use tokio::sync::{oneshot, watch};
 use turbopuffer_sink::Turbopuffer;

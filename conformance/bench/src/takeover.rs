@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use materialize_sim::{Options, Server};
-use mz_sink_protocol::checkpoint::Checkpoint;
+use mz_sink_core::checkpoint::Checkpoint;
 use serde_json::json;
 
 use crate::Built;

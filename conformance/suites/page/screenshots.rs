@@ -5,10 +5,10 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use mz_sink_admin::health::DeadLetterCount;
 use mz_sink_admin::{Access, Admin, Fleet, RecentLog, Record, Scope, SinkInfo, Token, serve_tcp};
+use mz_sink_core::batch::{Failure, SinkError};
+use mz_sink_core::release::Start;
+use mz_sink_core::session::{Notice, SessionError};
 use mz_sink_health::Activity;
-use mz_sink_protocol::batch::{Failure, SinkError};
-use mz_sink_protocol::release::Start;
-use mz_sink_protocol::session::{Notice, SessionError};
 
 use crate::{Hostile, TOKEN};
 

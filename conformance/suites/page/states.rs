@@ -8,11 +8,11 @@ use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use mz_sink_admin::{Access, Admin, Fleet, RecentLog, Record, Scope, SinkInfo, Token, serve_tcp};
+use mz_sink_core::batch::{Failure, SinkError};
+use mz_sink_core::ledger::GapCause;
+use mz_sink_core::release::Start;
+use mz_sink_core::session::{Notice, Outcome, SessionError};
 use mz_sink_health::{Activity, StuckReason};
-use mz_sink_protocol::batch::{Failure, SinkError};
-use mz_sink_protocol::ledger::GapCause;
-use mz_sink_protocol::release::Start;
-use mz_sink_protocol::session::{Notice, Outcome, SessionError};
 use serde_json::Value;
 
 use crate::{Hostile, TOKEN};

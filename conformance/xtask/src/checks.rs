@@ -33,7 +33,7 @@ const HOST_LAYERS: &[&[&str]] = &[
     &["host/admin", "host/kit", "host/project"],
     &["host/supervisor", "conformance/servers/simulators"],
     &["host/demo", "host/devtools", "host/kubernetes"],
-    &["host/cli", "host/compat", "host/core-api", "host/server"],
+    &["host/cli", "host/server"],
 ];
 
 /// The same for code that runs in the sandbox.

@@ -35,7 +35,7 @@ pub fn check_macos() -> Result<()> {
 /// Checks that a build for Windows stops with the error that points to WSL.
 pub fn check_windows() -> Result<()> {
     add_target(WINDOWS)?;
-    let mut check = process::cargo(&["check", "--package", "mz-sink-protocol", "--locked"])?;
+    let mut check = process::cargo(&["check", "--package", "mz-sink-core", "--locked"])?;
     let output = check.args(["--target", WINDOWS]).output()?;
     let messages = String::from_utf8_lossy(&output.stderr);
     ensure!(

@@ -52,7 +52,7 @@ fn optimised(plants: bool) -> Result<PathBuf> {
 /// whatever its features are.
 pub fn check() -> Result<()> {
     let tree = |package: &str| {
-        let words = ["tree", "--all-features", "--invert", "mz-sink-protocol"];
+        let words = ["tree", "--all-features", "--invert", "mz-sink-core"];
         let edges = ["--edges", "normal,build,features", "--package", package];
         process::output(&mut process::cargo(&[&words[..], &edges].concat())?)
     };

@@ -5,12 +5,12 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use mz_sink_compare::verification;
+use mz_sink_core::types::CLOSED;
 use mz_sink_driver::Snapshot;
 use mz_sink_health::verdict::{Facts, MAX_LAG, Process, Reason, State, Verdict, Warning, verdict};
 use mz_sink_health::{Activity, FAILING, Observation, StuckReason};
 use mz_sink_message::plural::counted;
 use mz_sink_message::{Audience, Message, command};
-use mz_sink_protocol::types::CLOSED;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use utoipa::ToSchema;

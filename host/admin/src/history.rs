@@ -178,7 +178,7 @@ fn push<T>(series: &mut VecDeque<T>, value: T) {
 
 #[cfg(test)]
 mod tests {
-    use mz_sink_protocol::session::Notice;
+    use mz_sink_core::session::Notice;
 
     use super::*;
 

@@ -7,10 +7,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mz_sink_compare::verification::{self, Verification};
+use mz_sink_core::ledger::Gap;
 use mz_sink_driver::{Distribution, Snapshot};
 use mz_sink_health::Observation;
 use mz_sink_health::verdict::{Facts, Reason, Verdict};
-use mz_sink_protocol::ledger::Gap;
 use mz_sink_sandbox::{Limit, RequestOutcome, Usage};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, MetricEncoder, NoLabelSet, text};

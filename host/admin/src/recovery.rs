@@ -4,9 +4,9 @@ mod report;
 
 use axum::response::{IntoResponse, Response};
 use futures::future::BoxFuture;
+use mz_sink_core::dead_letter::{Change, Entry};
 use mz_sink_message::Message;
 use mz_sink_message::excerpt::MAX_ERROR;
-use mz_sink_protocol::dead_letter::{Change, Entry};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::BTreeMap;

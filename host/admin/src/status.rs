@@ -2,11 +2,11 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
+use mz_sink_core::types::CLOSED;
 use mz_sink_driver::Snapshot;
 use mz_sink_health::verdict::Reason;
 use mz_sink_health::{Activity, Observation, StuckReason};
 use mz_sink_message::{Audience, Message, command};
-use mz_sink_protocol::types::CLOSED;
 use mz_sink_sandbox::Limit;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use mz_sink_connect::{ConnectSource, Connected, READ_ONLY, SessionInfo, connect, not_connected};
-use mz_sink_protocol::batch::SinkError;
-use mz_sink_protocol::classify::{ErrorClass, Phase, classify, is_indeterminate};
-use mz_sink_protocol::server_error::ServerError;
+use mz_sink_core::batch::SinkError;
+use mz_sink_core::classify::{ErrorClass, Phase, classify, is_indeterminate};
+use mz_sink_core::server_error::ServerError;
 use tokio::runtime::Handle;
 use tokio::time::error::Elapsed;
 use tokio_postgres::error::Severity;

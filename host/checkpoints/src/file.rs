@@ -13,8 +13,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use mz_sink_core::batch::SinkError;
 use mz_sink_driver::CheckpointStore;
-use mz_sink_protocol::batch::SinkError;
 
 use crate::disk::{Disk, SystemDisk};
 use crate::failure;

@@ -6,7 +6,7 @@
 //! ```
 //!
 //! A store compares the whole text and replaces it, all or nothing. What a text means, and which
-//! worker may go on, is decided by `mz-sink-protocol`.
+//! worker may go on, is decided by `mz-sink-core`.
 //!
 //! [`DeadLetterTable`] keeps dead letters in PostgreSQL, for processes without a durable disk.
 //! `ledger` has the stores of what a sink has delivered.
@@ -22,8 +22,8 @@ mod postgres;
 mod session;
 mod table;
 
+use mz_sink_core::batch::{Failure, SinkError};
 use mz_sink_driver::CheckpointStore;
-use mz_sink_protocol::batch::{Failure, SinkError};
 
 pub use dead_letters::{DeadLetterTable, DeadLetterTableError, TableDeadLetters};
 pub use disk::{Disk, SystemDisk};

@@ -1,11 +1,11 @@
 //! A checkpoint in a table of PostgreSQL or Materialize, with one row for each sink id.
 
 use mz_sink_connect::ConnectSource;
+use mz_sink_core::batch::SinkError;
+use mz_sink_core::checkpoint::Checkpoint;
+use mz_sink_core::classify::is_permanent;
+use mz_sink_core::statements::identifier;
 use mz_sink_driver::CheckpointStore;
-use mz_sink_protocol::batch::SinkError;
-use mz_sink_protocol::checkpoint::Checkpoint;
-use mz_sink_protocol::classify::is_permanent;
-use mz_sink_protocol::statements::identifier;
 
 use crate::connection::{Connection, StatementError};
 use crate::failure;

@@ -1,8 +1,8 @@
 //! The SQL of a checkpoint table, in PostgreSQL and in Materialize.
 
 use mz_sink_connect::SessionInfo;
-use mz_sink_protocol::server_error::ServerError;
-use mz_sink_protocol::statements::{literal, session_settings};
+use mz_sink_core::server_error::ServerError;
+use mz_sink_core::statements::{literal, session_settings};
 use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{Client, Error, SimpleQueryMessage};
 

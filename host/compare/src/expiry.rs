@@ -1,7 +1,7 @@
 //! When rows expire in a target, as its sink declares with `mz:expiry` (see `wit/README.md`).
 
-use mz_sink_protocol::chunk::{Chunk, Value};
-use mz_sink_protocol::types::{ColumnType, View};
+use mz_sink_core::chunk::{Chunk, Value};
+use mz_sink_core::types::{ColumnType, View};
 use serde::Deserialize;
 
 /// The member name that marks a page's first element as an expiry declaration rather than a row.

@@ -3,11 +3,11 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use mz_sink_protocol::chunk::{Chunk, ColumnData, Value};
-use mz_sink_protocol::spelling::Spelling;
-use mz_sink_protocol::text;
-use mz_sink_protocol::typed::{Type, ValueForm};
-use mz_sink_protocol::types::{Column, ColumnType, Envelope, View};
+use mz_sink_core::chunk::{Chunk, ColumnData, Value};
+use mz_sink_core::spelling::Spelling;
+use mz_sink_core::text;
+use mz_sink_core::typed::{Type, ValueForm};
+use mz_sink_core::types::{Column, ColumnType, Envelope, View};
 use serde_json::Value as Json;
 
 use super::Counts;

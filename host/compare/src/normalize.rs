@@ -5,9 +5,9 @@
 
 use std::collections::BTreeMap;
 
-use mz_sink_protocol::text::map_time;
-use mz_sink_protocol::typed::map_elements;
-use mz_sink_protocol::types::ColumnType;
+use mz_sink_core::text::map_time;
+use mz_sink_core::typed::map_elements;
+use mz_sink_core::types::ColumnType;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 

@@ -1,9 +1,9 @@
 #![allow(clippy::unwrap_used)]
 use std::collections::{BTreeMap, HashSet};
 
-use mz_sink_protocol::chunk::Chunk;
-use mz_sink_protocol::decode::Decoder;
-use mz_sink_protocol::types::{Column, ColumnType, Envelope, View};
+use mz_sink_core::chunk::Chunk;
+use mz_sink_core::decode::Decoder;
+use mz_sink_core::types::{Column, ColumnType, Envelope, View};
 use proptest::prelude::*;
 use serde_json::json;
 

@@ -3,11 +3,11 @@
 //! Both sides are converted to Materialize's text form, because a repair needs keys in that form.
 //! Distinctions that typed JSON cannot express, such as array bounds, are removed.
 
-use mz_sink_protocol::chunk::Value;
-use mz_sink_protocol::spelling::Spelling;
-use mz_sink_protocol::text;
-use mz_sink_protocol::typed::{Type, map_elements, to_text, unquote};
-use mz_sink_protocol::types::{ColumnType, View};
+use mz_sink_core::chunk::Value;
+use mz_sink_core::spelling::Spelling;
+use mz_sink_core::text;
+use mz_sink_core::typed::{Type, map_elements, to_text, unquote};
+use mz_sink_core::types::{ColumnType, View};
 use mz_sink_text::{parse_base64, parse_iso_date, parse_iso_timestamp};
 
 use super::normalize::{Normalization, float, plain_decimal, plain_json};

@@ -9,9 +9,9 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
+use mz_sink_core::other_rows;
 use mz_sink_message::plural::counted;
 use mz_sink_message::{Message, assign, command, command_with, setting};
-use mz_sink_protocol::other_rows;
 use serde::{Deserialize, Serialize};
 
 /// The maximum number of differences per view that a worker repairs.

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use mz_sink_protocol::catalog::split_name;
+use mz_sink_core::catalog::split_name;
 use schemars::JsonSchema;
 use serde::Deserialize;
 

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use bytesize::{GIB, MIB};
-use mz_sink_protocol::retry::RetryPolicy;
+use mz_sink_core::retry::RetryPolicy;
 use schemars::JsonSchema;
 use serde::Deserialize;
 

@@ -77,7 +77,7 @@ string_schema!(
     "oci://REGISTRY/NAME@sha256:DIGEST, with 64 lowercase hex digits"
 );
 
-/// The schema of an enum of `mz-sink-protocol`, which does not depend on schemars. Serde lists the
+/// The schema of an enum of `mz-sink-core`, which does not depend on schemars. Serde lists the
 /// variants when it is given an unknown one.
 pub(crate) fn variants<T: DeserializeOwned>(_: &mut SchemaGenerator) -> Schema {
     let unknown = T::deserialize(StrDeserializer::<Variants>::new(""));

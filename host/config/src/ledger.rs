@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use mz_sink_protocol::evolution::address;
+use mz_sink_core::evolution::address;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Value, json};

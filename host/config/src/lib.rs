@@ -50,7 +50,7 @@ mod violation;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use mz_sink_protocol::other_rows::OtherRows;
+use mz_sink_core::other_rows::OtherRows;
 use serde_json::{Map, Value};
 
 pub use admin::{Admin, ServerTls, TokenSource};
@@ -174,10 +174,10 @@ pub struct Config {
     source_section: source::SourceSection,
     test_section: test::TestSection,
     target: target::TargetSection,
-    runner: mz_sink_protocol::recovery::Runner,
+    runner: mz_sink_core::recovery::Runner,
     /// The patterns of a tenant's objects.
     allowed_objects: Option<Vec<String>>,
-    memory_budget: mz_sink_protocol::budget::MemoryBudget,
+    memory_budget: mz_sink_core::budget::MemoryBudget,
     capabilities: capabilities::CapabilitySections,
     file: PathBuf,
     /// The file with what is granted, if it is another one.
@@ -247,7 +247,7 @@ impl Config {
     /// Whether the sink belongs to a tenant of `serve`. Internal.
     #[doc(hidden)]
     pub fn is_served(&self) -> bool {
-        self.runner == mz_sink_protocol::recovery::Runner::Supervisor
+        self.runner == mz_sink_core::recovery::Runner::Supervisor
     }
 
     /// The quotas in `limits.http_rate`. Internal.

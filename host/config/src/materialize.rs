@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use mz_sink_protocol::budget::MemoryBudget;
+use mz_sink_core::budget::MemoryBudget;
 use schemars::JsonSchema;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};

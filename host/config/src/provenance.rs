@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 use std::time::Instant;
 
-use mz_sink_protocol::catalog::ResolvedObject;
-use mz_sink_protocol::owner::{Hex, ReceiverDigest, TargetDigest};
+use mz_sink_core::catalog::ResolvedObject;
+use mz_sink_core::owner::{Hex, ReceiverDigest, TargetDigest};
 use serde::{Deserialize, Serialize};
 
 /// How a configuration came about.

@@ -4,7 +4,7 @@ use std::cell::LazyCell;
 
 use jsonschema::error::ValidationErrorKind;
 use jsonschema::{PatternOptions, ValidationError, Validator};
-use mz_sink_protocol::declared::{self, Declaration};
+use mz_sink_core::declared::{self, Declaration};
 use serde_json::Value;
 
 use super::Violation;

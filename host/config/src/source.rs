@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use mz_sink_protocol::catalog::{CatalogError, ObjectRef, split_name};
-use mz_sink_protocol::evolution::{OnSchemaChange, SchemaPolicy};
-use mz_sink_protocol::recovery::{Holds, Resync, Settings};
-use mz_sink_protocol::session::{KeyCheck, OnHistoryLoss, OnViewError};
-use mz_sink_protocol::types::Envelope;
+use mz_sink_core::catalog::{CatalogError, ObjectRef, split_name};
+use mz_sink_core::evolution::{OnSchemaChange, SchemaPolicy};
+use mz_sink_core::recovery::{Holds, Resync, Settings};
+use mz_sink_core::session::{KeyCheck, OnHistoryLoss, OnViewError};
+use mz_sink_core::types::Envelope;
 use schemars::JsonSchema;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
@@ -317,8 +317,8 @@ impl Config {
 
 #[cfg(test)]
 mod tests {
-    use mz_sink_protocol::recovery::{Cause, Recovery, SinkSpec};
-    use mz_sink_protocol::types::Guarantee;
+    use mz_sink_core::recovery::{Cause, Recovery, SinkSpec};
+    use mz_sink_core::types::Guarantee;
 
     use super::*;
     use crate::tenants::{Documents, Serve, SinkName};

@@ -1,6 +1,6 @@
 //! What a leased sink may assume about its target.
 
-use mz_sink_protocol::other_rows::OtherRows;
+use mz_sink_core::other_rows::OtherRows;
 use schemars::JsonSchema;
 use serde::Deserialize;
 

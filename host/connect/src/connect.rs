@@ -7,8 +7,8 @@ use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use mz_sink_core::server_error::{ErrorKind, ServerError};
 use mz_sink_message::foreign;
-use mz_sink_protocol::server_error::{ErrorKind, ServerError};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::sync::{RwLock, RwLockWriteGuard};
 use tokio::task::JoinHandle;

@@ -4,8 +4,8 @@
 use std::error::Error as StdError;
 use std::io;
 
+use mz_sink_core::server_error::{ErrorKind, ServerError};
 use mz_sink_message::quotation;
-use mz_sink_protocol::server_error::{ErrorKind, ServerError};
 use tokio_postgres::Error;
 
 use crate::options::{ConnectOptions, Names};

@@ -11,7 +11,7 @@
 //! entropy come in as arguments, decisions come out as commands, and a check builds it for
 //! `wasm32-unknown-unknown` and fails if the result imports anything.
 //!
-//! Programs outside this workspace use these modules through `mz-sink-core`.
+//! To drive the protocol with your own I/O, start at [`session`].
 //!
 //! # Modules
 //!

@@ -9,11 +9,11 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use mz_sink_config::{ComponentPlace, Config};
 use mz_sink_connect::{ConnectOptions, Names};
+use mz_sink_core::batch::SinkError;
+use mz_sink_core::session::SessionError;
+use mz_sink_core::types::{Envelope, Guarantee, View};
 use mz_sink_driver::{Progress, ReadBack as _, Sink as _};
 use mz_sink_message::Message;
-use mz_sink_protocol::batch::SinkError;
-use mz_sink_protocol::session::SessionError;
-use mz_sink_protocol::types::{Envelope, Guarantee, View};
 use mz_sink_runtime::deployment::load_component;
 use mz_sink_runtime::escape::one_line;
 use mz_sink_runtime::escape::without_tokens;

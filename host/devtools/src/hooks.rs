@@ -3,7 +3,7 @@
 use std::io::Write as _;
 use std::process::{Command, Stdio};
 
-use mz_sink_protocol::types::{ColumnType, View};
+use mz_sink_core::types::{ColumnType, View};
 use serde_json::{Value, json};
 
 /// Runs a program with this input, and returns what it prints.

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use mz_sink_core::batch::{BatchRows, Failure, SinkError};
+use mz_sink_core::types::{Frontier, View};
 use mz_sink_driver::{Page, ReadBack, Retire, Sink};
-use mz_sink_protocol::batch::{BatchRows, Failure, SinkError};
-use mz_sink_protocol::types::{Frontier, View};
 use mz_sink_runtime::Sandboxed;
 use serde_json::value::RawValue;
 

@@ -5,14 +5,14 @@ use std::io::{self, BufWriter, Seek, Write};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use mz_sink_core::catalog::{CatalogError, Object, ObjectName};
+use mz_sink_core::decode::Fields;
+use mz_sink_core::session::{SessionConfig, SessionError};
+use mz_sink_core::statements;
+use mz_sink_core::typed::catalog_name;
+use mz_sink_core::types::{ColumnType, Envelope, Timestamp};
 use mz_sink_driver::{Consumer, PresentRead, Source as _, look_up};
 use mz_sink_kit::{Mask, ResultColumn, StreamColumn, StreamHeader};
-use mz_sink_protocol::catalog::{CatalogError, Object, ObjectName};
-use mz_sink_protocol::decode::Fields;
-use mz_sink_protocol::session::{SessionConfig, SessionError};
-use mz_sink_protocol::statements;
-use mz_sink_protocol::typed::catalog_name;
-use mz_sink_protocol::types::{ColumnType, Envelope, Timestamp};
 use mz_sink_runtime::materialize::Materialize;
 use mz_sink_runtime::{Failure, private_file};
 

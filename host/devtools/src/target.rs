@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mz_sink_config::{ComponentPlace, Config, Emulator, PostgresConnection};
+use mz_sink_core::delivery::DeliveryMode;
+use mz_sink_core::evolution::SchemaPolicy;
+use mz_sink_core::types::View;
 use mz_sink_kit::{DeclaredTable, Facts, Features, Target};
-use mz_sink_protocol::delivery::DeliveryMode;
-use mz_sink_protocol::evolution::SchemaPolicy;
-use mz_sink_protocol::types::View;
 use mz_sink_runtime::deployment::load_component;
 use mz_sink_runtime::previous_rows::{envelope, pairs_rows};
 use mz_sink_runtime::{Failure, Sandboxed, capabilities, checkpoints, load};

@@ -4,11 +4,11 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker, ready};
 
-use mz_sink_protocol::batch::{Access, BatchInfo, BatchRows, Failure, Piece, PullError, SinkError};
-use mz_sink_protocol::chunk::Chunk;
-use mz_sink_protocol::dead_letter::Refused;
-use mz_sink_protocol::delivery::{BatchKey, DeliveryMode, Rejection};
-use mz_sink_protocol::types::View;
+use mz_sink_core::batch::{Access, BatchInfo, BatchRows, Failure, Piece, PullError, SinkError};
+use mz_sink_core::chunk::Chunk;
+use mz_sink_core::dead_letter::Refused;
+use mz_sink_core::delivery::{BatchKey, DeliveryMode, Rejection};
+use mz_sink_core::types::View;
 use tokio::runtime::{Handle, RuntimeFlavor};
 
 use crate::disk::blocking;

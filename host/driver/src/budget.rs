@@ -1,4 +1,4 @@
-//! Shares the [memory budget](mz_sink_protocol::budget) of each environment between tenants.
+//! Shares the [memory budget](mz_sink_core::budget) of each environment between tenants.
 //!
 //! ```text
 //!   BudgetPools (process) ──> BudgetShare (tenant) ──> Reservations (worker)
@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex};
 use std::task::Poll;
 use std::time::Duration;
 
-use mz_sink_protocol::budget::{Demand, MemoryBudget};
+use mz_sink_core::budget::{Demand, MemoryBudget};
 use mz_sink_scheduler::{FairSemaphore, Permit, Quota, Share};
 use tokio::time::Instant;
 

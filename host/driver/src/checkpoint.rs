@@ -13,12 +13,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use mz_sink_protocol::batch::{BatchRows, SinkError};
-use mz_sink_protocol::checkpoint::Checkpoint;
-use mz_sink_protocol::delivery::DeliveryMode;
-use mz_sink_protocol::other_rows::Occupancy;
-use mz_sink_protocol::renewal::epoch_of;
-use mz_sink_protocol::types::{Frontier, View};
+use mz_sink_core::batch::{BatchRows, SinkError};
+use mz_sink_core::checkpoint::Checkpoint;
+use mz_sink_core::delivery::DeliveryMode;
+use mz_sink_core::other_rows::Occupancy;
+use mz_sink_core::renewal::epoch_of;
+use mz_sink_core::types::{Frontier, View};
 
 use crate::checkpoint_store::CheckpointStore;
 use crate::claim::{Claim, LeaseTerms, boxed};

@@ -1,6 +1,6 @@
 //! The interface of stores in which the host keeps a checkpoint.
 
-use mz_sink_protocol::batch::SinkError;
+use mz_sink_core::batch::SinkError;
 
 /// Stores the checkpoint of one sink. Several workers may use it at the same time.
 ///

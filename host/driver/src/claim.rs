@@ -18,9 +18,9 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mz_sink_protocol::batch::{BatchInfo, SinkError};
-use mz_sink_protocol::delivery::{DeliveryMode, Traffic};
-use mz_sink_protocol::renewal::StoredText;
+use mz_sink_core::batch::{BatchInfo, SinkError};
+use mz_sink_core::delivery::{DeliveryMode, Traffic};
+use mz_sink_core::renewal::StoredText;
 use tokio::time::Instant;
 
 use crate::sink::Hooks;

@@ -4,9 +4,9 @@
 //! A command claims the sink by storing the next epoch, and releases it with its last write. A
 //! running worker waits in between.
 
+use mz_sink_core::batch::SinkError;
+use mz_sink_core::session::SessionError;
 use mz_sink_message::Message;
-use mz_sink_protocol::batch::SinkError;
-use mz_sink_protocol::session::SessionError;
 use mz_sink_replay::{ReplayError, Writes};
 use tokio::sync::{Mutex, Notify};
 
@@ -168,9 +168,9 @@ pub(crate) async fn release(writer: &mut Writer<'_, impl Sink>, held: &str, writ
 mod tests {
     use std::time::Duration;
 
-    use mz_sink_protocol::batch::{BatchInfo, BatchRows, Failure};
-    use mz_sink_protocol::checkpoint::Checkpoint;
-    use mz_sink_protocol::types::View;
+    use mz_sink_core::batch::{BatchInfo, BatchRows, Failure};
+    use mz_sink_core::checkpoint::Checkpoint;
+    use mz_sink_core::types::View;
 
     use super::*;
 
@@ -234,7 +234,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_claim_is_renewed_during_a_long_read_unless_it_was_lost() {
         let found = Checkpoint {
-            format: mz_sink_protocol::checkpoint::FORMAT,
+            format: mz_sink_core::checkpoint::FORMAT,
             sink_id: "s".into(),
             epoch: 4,
             nonce: "n".into(),

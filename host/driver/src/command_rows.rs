@@ -4,16 +4,16 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, Mutex};
 
+use mz_sink_core::admission::Admission;
+use mz_sink_core::batch::BatchInfo;
+use mz_sink_core::chunk::Chunk;
+use mz_sink_core::dead_letter::Refused;
+use mz_sink_core::delivery::{Origin, Settled};
+use mz_sink_core::keys::idempotency_key;
+use mz_sink_core::release::{Segment, SegmentId};
+use mz_sink_core::session::{SessionConfig, Write};
+use mz_sink_core::types::{Envelope, Guarantee, Op, View};
 use mz_sink_message::Message;
-use mz_sink_protocol::admission::Admission;
-use mz_sink_protocol::batch::BatchInfo;
-use mz_sink_protocol::chunk::Chunk;
-use mz_sink_protocol::dead_letter::Refused;
-use mz_sink_protocol::delivery::{Origin, Settled};
-use mz_sink_protocol::keys::idempotency_key;
-use mz_sink_protocol::release::{Segment, SegmentId};
-use mz_sink_protocol::session::{SessionConfig, Write};
-use mz_sink_protocol::types::{Envelope, Guarantee, Op, View};
 use mz_sink_replay::Refusal;
 use mz_sink_replay::events::EventKind;
 

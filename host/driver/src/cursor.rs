@@ -6,12 +6,12 @@ mod tests;
 
 use std::time::Duration;
 
-use mz_sink_protocol::budget::MemoryBudget;
-use mz_sink_protocol::catalog::Table;
-use mz_sink_protocol::decode::Fields;
-use mz_sink_protocol::scan::Scan;
-use mz_sink_protocol::session::{SessionError, SourceCommand, SourceEvent, ViewReader};
-use mz_sink_protocol::types::Timestamp;
+use mz_sink_core::budget::MemoryBudget;
+use mz_sink_core::catalog::Table;
+use mz_sink_core::decode::Fields;
+use mz_sink_core::scan::Scan;
+use mz_sink_core::session::{SessionError, SourceCommand, SourceEvent, ViewReader};
+use mz_sink_core::types::Timestamp;
 use tokio::time::Instant;
 
 use crate::budget::{BudgetShare, Reserved};

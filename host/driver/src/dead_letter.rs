@@ -14,14 +14,14 @@ use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
 
 use futures::future::BoxFuture;
+use mz_sink_core::batch::BatchInfo;
+use mz_sink_core::chunk::Chunk;
+use mz_sink_core::dead_letter::{Entry, Refused};
+use mz_sink_core::delivery::AWAITS_RECORD;
+use mz_sink_core::duplicates::ResolvedViolations;
+use mz_sink_core::keys;
+use mz_sink_core::types::{Timestamp, View};
 use mz_sink_message::Message;
-use mz_sink_protocol::batch::BatchInfo;
-use mz_sink_protocol::chunk::Chunk;
-use mz_sink_protocol::dead_letter::{Entry, Refused};
-use mz_sink_protocol::delivery::AWAITS_RECORD;
-use mz_sink_protocol::duplicates::ResolvedViolations;
-use mz_sink_protocol::keys;
-use mz_sink_protocol::types::{Timestamp, View};
 
 use appender::Appender;
 pub use file::{LetterFile, LetterFileError};

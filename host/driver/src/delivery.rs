@@ -6,7 +6,7 @@
 //!
 //! A leased sink's `write` returns only once its rows are applied, so it gets one piece in each call.
 //! Any other sink gets the batch and the commit in one call, and the ledger follows what it pulls or
-//! acknowledges. The rules are in [`mz_sink_protocol::delivery`]. The host's HTTP queue waits out a
+//! acknowledges. The rules are in [`mz_sink_core::delivery`]. The host's HTTP queue waits out a
 //! short pause within a call, and the session a long one between two attempts.
 
 mod choose;
@@ -16,13 +16,13 @@ mod pieces;
 use std::future::poll_fn;
 use std::sync::Arc;
 
-use mz_sink_protocol::batch::{Access, BatchRows, SinkError};
-use mz_sink_protocol::chunk::Chunk;
-use mz_sink_protocol::delivery::{Origin, Pass, Settled};
-use mz_sink_protocol::ledger::{self, Plan, Report};
-use mz_sink_protocol::release::CHUNK_BYTES;
-use mz_sink_protocol::session::{SessionError, Write};
-use mz_sink_protocol::types::Timestamp;
+use mz_sink_core::batch::{Access, BatchRows, SinkError};
+use mz_sink_core::chunk::Chunk;
+use mz_sink_core::delivery::{Origin, Pass, Settled};
+use mz_sink_core::ledger::{self, Plan, Report};
+use mz_sink_core::release::CHUNK_BYTES;
+use mz_sink_core::session::{SessionError, Write};
+use mz_sink_core::types::Timestamp;
 use tokio::sync::oneshot;
 use tracing::Instrument as _;
 use tracing::field::DisplayValue;

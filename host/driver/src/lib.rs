@@ -8,7 +8,7 @@
 //!
 //! Reading, deciding, writing and disk I/O run as four tasks, so that reading continues during a
 //! write and, on a multi-threaded runtime, while a disk stalls. This crate must not contain SQL,
-//! wasmtime or tokio-postgres. `mz-sink-protocol` decides when to write and to retry, and which rows a
+//! wasmtime or tokio-postgres. `mz-sink-core` decides when to write and to retry, and which rows a
 //! sink gets in which order. This crate times the leases, and repeats a claim that has lost a race.
 
 mod batch;
@@ -66,7 +66,7 @@ pub use dead_letter::{OpenLetters, RejectionLog};
 pub use holds::{HistoryHolds, HoldLease};
 pub use live::{LiveFailure, tail};
 #[doc(hidden)]
-pub use mz_sink_protocol::delivery::Traffic;
+pub use mz_sink_core::delivery::Traffic;
 #[doc(hidden)]
 pub use names::NameWatch;
 #[doc(hidden)]

@@ -5,9 +5,9 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mz_sink_protocol::live::{self, Live, LiveBatch, LiveError};
-use mz_sink_protocol::session::{SessionError, SourceEvent, ViewReader};
-use mz_sink_protocol::types::View;
+use mz_sink_core::live::{self, Live, LiveBatch, LiveError};
+use mz_sink_core::session::{SessionError, SourceEvent, ViewReader};
+use mz_sink_core::types::View;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 

@@ -1,15 +1,15 @@
 //! Connects to Materialize and looks up catalog objects outside of a worker's run loop.
 
-use mz_sink_protocol::catalog::{
+use mz_sink_core::catalog::{
     BatchLookUp, CatalogError, LookUpResult, Object, ObjectName, ResolvedObject, Table,
 };
-use mz_sink_protocol::classify::{ErrorClass, Phase, classify, view_error};
-use mz_sink_protocol::retry::RetryPolicy;
-use mz_sink_protocol::server_error::ServerError;
-use mz_sink_protocol::session::{SessionConfig, SessionError};
-use mz_sink_protocol::spelling;
-use mz_sink_protocol::statements;
-use mz_sink_protocol::types::{Envelope, View};
+use mz_sink_core::classify::{ErrorClass, Phase, classify, view_error};
+use mz_sink_core::retry::RetryPolicy;
+use mz_sink_core::server_error::ServerError;
+use mz_sink_core::session::{SessionConfig, SessionError};
+use mz_sink_core::spelling;
+use mz_sink_core::statements;
+use mz_sink_core::types::{Envelope, View};
 
 use crate::source::Source;
 

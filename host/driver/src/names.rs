@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use mz_sink_protocol::catalog::Names;
-use mz_sink_protocol::decode::Fields;
-use mz_sink_protocol::retry::RetryPolicy;
-use mz_sink_protocol::server_error::ServerError;
-use mz_sink_protocol::session::{Event, WatchedNames};
-use mz_sink_protocol::statements;
+use mz_sink_core::catalog::Names;
+use mz_sink_core::decode::Fields;
+use mz_sink_core::retry::RetryPolicy;
+use mz_sink_core::server_error::ServerError;
+use mz_sink_core::session::{Event, WatchedNames};
+use mz_sink_core::statements;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
@@ -220,7 +220,7 @@ impl Watchers {
 
 fn malformed() -> ServerError {
     ServerError {
-        kind: mz_sink_protocol::server_error::ErrorKind::Connection,
+        kind: mz_sink_core::server_error::ErrorKind::Connection,
         code: None,
         message: "the subscription to the catalog ended or sent an unexpected row".into(),
         detail: None,

@@ -1,16 +1,14 @@
 //! Opens a sink for an operator's command, while a worker may be running.
 
-use mz_sink_protocol::admission::{Admission, Lookup, admit_command};
-use mz_sink_protocol::batch::SinkError;
-use mz_sink_protocol::catalog::{
-    CatalogError, EarlierKey, ResolvedObject, column_type, split_name,
-};
-use mz_sink_protocol::checkpoint::{Checkpoint, ViewIdentity};
-use mz_sink_protocol::evolution::SchemaPolicy;
-use mz_sink_protocol::owner::{Origin, Owner};
-use mz_sink_protocol::session::{SessionConfig, SessionError, ViewConfig};
-use mz_sink_protocol::statements;
-use mz_sink_protocol::types::{Column, ColumnType, View};
+use mz_sink_core::admission::{Admission, Lookup, admit_command};
+use mz_sink_core::batch::SinkError;
+use mz_sink_core::catalog::{CatalogError, EarlierKey, ResolvedObject, column_type, split_name};
+use mz_sink_core::checkpoint::{Checkpoint, ViewIdentity};
+use mz_sink_core::evolution::SchemaPolicy;
+use mz_sink_core::owner::{Origin, Owner};
+use mz_sink_core::session::{SessionConfig, SessionError, ViewConfig};
+use mz_sink_core::statements;
+use mz_sink_core::types::{Column, ColumnType, View};
 use mz_sink_replay::read::Committed;
 
 use crate::look_up::{self, run};

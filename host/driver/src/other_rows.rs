@@ -4,13 +4,13 @@
 use std::sync::Arc;
 
 use mz_sink_compare::verification::{Unrepaired, Verification};
+use mz_sink_core::batch::SinkError;
+use mz_sink_core::evolution::SchemaPolicy;
+use mz_sink_core::ledger::{Mode, Plan};
+use mz_sink_core::other_rows::{self, Occupancy, OtherRows, advise, views_to_check};
+use mz_sink_core::session::{SessionError, Write};
+use mz_sink_core::types::View;
 use mz_sink_message::Message;
-use mz_sink_protocol::batch::SinkError;
-use mz_sink_protocol::evolution::SchemaPolicy;
-use mz_sink_protocol::ledger::{Mode, Plan};
-use mz_sink_protocol::other_rows::{self, Occupancy, OtherRows, advise, views_to_check};
-use mz_sink_protocol::session::{SessionError, Write};
-use mz_sink_protocol::types::View;
 
 use crate::disk::blocking;
 use crate::progress::Progress;

@@ -1,12 +1,12 @@
 //! Retires a sink: permanently removes its checkpoint and the data that it has written to its
 //! target.
 
-use mz_sink_protocol::admission;
-use mz_sink_protocol::checkpoint::Checkpoint;
-use mz_sink_protocol::other_rows;
-use mz_sink_protocol::session::{SessionConfig, SessionError};
-use mz_sink_protocol::steer::{self, Operator, SteerError};
-use mz_sink_protocol::types::View;
+use mz_sink_core::admission;
+use mz_sink_core::checkpoint::Checkpoint;
+use mz_sink_core::other_rows;
+use mz_sink_core::session::{SessionConfig, SessionError};
+use mz_sink_core::steer::{self, Operator, SteerError};
+use mz_sink_core::types::View;
 
 use crate::claim::{encode, take};
 use crate::open::{Inspection, inspect, refresh};

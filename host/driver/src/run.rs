@@ -6,13 +6,13 @@ mod services;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use mz_sink_protocol::hold::ResumePoint;
-use mz_sink_protocol::recovery::{Keyword, SinkSpec};
-use mz_sink_protocol::session::{
+use mz_sink_core::hold::ResumePoint;
+use mz_sink_core::recovery::{Keyword, SinkSpec};
+use mz_sink_core::session::{
     Command, Event, Notice, Outcome, Session, SessionConfig, SessionError, SourceCommand,
     SourceEvent, StreamedRows,
 };
-use mz_sink_protocol::types::Envelope;
+use mz_sink_core::types::Envelope;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;

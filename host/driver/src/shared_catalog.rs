@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use mz_sink_protocol::catalog::{self, LookUpResult, ObjectName};
-use mz_sink_protocol::server_error::ServerError;
-use mz_sink_protocol::session::{CatalogRequest, CatalogResponse, Event};
-use mz_sink_protocol::statements;
+use mz_sink_core::catalog::{self, LookUpResult, ObjectName};
+use mz_sink_core::server_error::ServerError;
+use mz_sink_core::session::{CatalogRequest, CatalogResponse, Event};
+use mz_sink_core::statements;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::Instant;

@@ -3,10 +3,10 @@
 use std::future::Future;
 use std::sync::Arc;
 
-use mz_sink_protocol::batch::{BatchRows, SinkError};
-use mz_sink_protocol::delivery::{DeliveryMode, Traffic};
-use mz_sink_protocol::other_rows::Occupancy;
-use mz_sink_protocol::types::{Frontier, View};
+use mz_sink_core::batch::{BatchRows, SinkError};
+use mz_sink_core::delivery::{DeliveryMode, Traffic};
+use mz_sink_core::other_rows::Occupancy;
+use mz_sink_core::types::{Frontier, View};
 
 use crate::claim::Gate;
 use crate::state::SinkState;

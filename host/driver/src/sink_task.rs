@@ -1,13 +1,13 @@
 //! The task that carries out a worker's calls to its sink.
 
-use mz_sink_protocol::batch::{BatchInfo, SinkError};
-use mz_sink_protocol::checkpoint::Checkpoint;
-use mz_sink_protocol::delivery::Settled;
-use mz_sink_protocol::evolution::SchemaPolicy;
-use mz_sink_protocol::ledger::Report;
-use mz_sink_protocol::owner::Origin;
-use mz_sink_protocol::session::{Command, Event, Session, Write};
-use mz_sink_protocol::types::View;
+use mz_sink_core::batch::{BatchInfo, SinkError};
+use mz_sink_core::checkpoint::Checkpoint;
+use mz_sink_core::delivery::Settled;
+use mz_sink_core::evolution::SchemaPolicy;
+use mz_sink_core::ledger::Report;
+use mz_sink_core::owner::Origin;
+use mz_sink_core::session::{Command, Event, Session, Write};
+use mz_sink_core::types::View;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;

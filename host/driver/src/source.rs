@@ -4,12 +4,12 @@ use std::future::Future;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use mz_sink_protocol::budget::MemoryBudget;
-use mz_sink_protocol::catalog::{ResolvedObject, Table};
-use mz_sink_protocol::decode::Fields;
-use mz_sink_protocol::server_error::ServerError;
-use mz_sink_protocol::session::SourceCommand;
-use mz_sink_protocol::spelling;
+use mz_sink_core::budget::MemoryBudget;
+use mz_sink_core::catalog::{ResolvedObject, Table};
+use mz_sink_core::decode::Fields;
+use mz_sink_core::server_error::ServerError;
+use mz_sink_core::session::SourceCommand;
+use mz_sink_core::spelling;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tracing::Instrument as _;

@@ -10,8 +10,8 @@ use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
-use mz_sink_protocol::chunk::{Chunk, ColumnData, Packed, Values};
-use mz_sink_protocol::release::SegmentId;
+use mz_sink_core::chunk::{Chunk, ColumnData, Packed, Values};
+use mz_sink_core::release::SegmentId;
 
 use crate::disk::blocking;
 use crate::mutex::lock;
@@ -263,7 +263,7 @@ impl Spill {
 
 #[cfg(test)]
 mod tests {
-    use mz_sink_protocol::types::ColumnType;
+    use mz_sink_core::types::ColumnType;
 
     use super::*;
 

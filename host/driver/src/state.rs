@@ -4,10 +4,10 @@
 use std::pin::Pin;
 
 use mz_sink_compare::verification::Verification;
-use mz_sink_protocol::owner::{Claim, Origin, Stamp};
-use mz_sink_protocol::recovery::SinkSpec;
-use mz_sink_protocol::session::SessionError;
-use mz_sink_protocol::types::View;
+use mz_sink_core::owner::{Claim, Origin, Stamp};
+use mz_sink_core::recovery::SinkSpec;
+use mz_sink_core::session::SessionError;
+use mz_sink_core::types::View;
 
 use crate::ledger::LedgerOptions;
 

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::UNIX_EPOCH;
 
+use mz_sink_core::catalog::{self, Frontiers};
+use mz_sink_core::checkpoint::{Checkpoint, CheckpointError, ViewIdentity};
+use mz_sink_core::owner::Owner;
+use mz_sink_core::session::{SessionConfig, SessionError};
+use mz_sink_core::statements;
+use mz_sink_core::steer::{Operator, SteerError, reset};
 use mz_sink_message::Message;
-use mz_sink_protocol::catalog::{self, Frontiers};
-use mz_sink_protocol::checkpoint::{Checkpoint, CheckpointError, ViewIdentity};
-use mz_sink_protocol::owner::Owner;
-use mz_sink_protocol::session::{SessionConfig, SessionError};
-use mz_sink_protocol::statements;
-use mz_sink_protocol::steer::{Operator, SteerError, reset};
 
 use crate::claim::take;
 use crate::command::CommandFailure;

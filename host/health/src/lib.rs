@@ -2,7 +2,7 @@
 //!
 //! [`stuck`] applies time limits to a worker's [`Observation`], and `verdict` judges a sink from
 //! that result and from the facts that outlive the worker. This crate must not use I/O, a clock or
-//! randomness, because `mz-sink-core` re-exports it.
+//! randomness.
 
 #[doc(hidden)]
 pub mod verdict;

@@ -9,9 +9,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
 
 use futures::StreamExt as _;
-use mz_sink_protocol::other_rows::OtherRows;
-use mz_sink_protocol::session::FailedCall;
-use mz_sink_protocol::types::{Envelope, Guarantee};
+use mz_sink_core::other_rows::OtherRows;
+use mz_sink_core::session::FailedCall;
+use mz_sink_core::types::{Envelope, Guarantee};
 
 use crate::declared;
 use crate::error::Unusable;

@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 use aho_corasick::BuildError;
-use mz_sink_protocol::types::Envelope;
+use mz_sink_core::types::Envelope;
 
 use crate::materialize::{Change, Key, Move};
 use crate::problem::Problem;

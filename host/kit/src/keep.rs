@@ -4,11 +4,11 @@
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use mz_sink_core::batch::SinkError;
+use mz_sink_core::chunk::Chunk;
+use mz_sink_core::dead_letter::{Entry, Letters, Refused};
+use mz_sink_core::release::SegmentId;
 use mz_sink_driver::{CheckpointStore, DeadLetters, SpillStore};
-use mz_sink_protocol::batch::SinkError;
-use mz_sink_protocol::chunk::Chunk;
-use mz_sink_protocol::dead_letter::{Entry, Letters, Refused};
-use mz_sink_protocol::release::SegmentId;
 
 /// A checkpoint in memory. Clones share it.
 #[derive(Clone, Debug, Default)]

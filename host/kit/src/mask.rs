@@ -5,10 +5,10 @@
 //! punctuation, the names in JSON objects, and the time between two dates.
 
 use hmac::{Hmac, KeyInit as _, Mac as _};
-use mz_sink_protocol::chunk::{ColumnData, Value, Values};
-use mz_sink_protocol::text;
-use mz_sink_protocol::typed::map_elements;
-use mz_sink_protocol::types::ColumnType;
+use mz_sink_core::chunk::{ColumnData, Value, Values};
+use mz_sink_core::text;
+use mz_sink_core::typed::map_elements;
+use mz_sink_core::types::ColumnType;
 use sha2::Sha256;
 
 /// Rounds of the permutation.

@@ -1,7 +1,7 @@
 //! What can be wrong after a run, and which line of the contract it breaks.
 
-use mz_sink_protocol::batch::Failure;
-use mz_sink_protocol::session::SessionError;
+use mz_sink_core::batch::Failure;
+use mz_sink_core::session::SessionError;
 
 use crate::fault::{Fault, Point};
 use crate::rules::*;

@@ -3,7 +3,7 @@
 use std::collections::{HashSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use mz_sink_protocol::batch::Failure;
+use mz_sink_core::batch::Failure;
 use mz_sink_sandbox::Hazard;
 use tokio::sync::{mpsc, oneshot, watch};
 

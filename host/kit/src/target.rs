@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
+use mz_sink_core::evolution::SchemaPolicy;
+use mz_sink_core::types::{Envelope, Guarantee, View};
 use mz_sink_driver::{ReadBack, Retire};
-use mz_sink_protocol::evolution::SchemaPolicy;
-use mz_sink_protocol::types::{Envelope, Guarantee, View};
 use mz_sink_sandbox::interpose::Interposer;
 
 use crate::declared::DeclaredTable;

@@ -3,11 +3,11 @@
 use std::fmt::Write as _;
 use std::sync::Arc;
 
+use mz_sink_core::batch::{BatchInfo, BatchRows, PullError, SinkError};
+use mz_sink_core::checkpoint::Checkpoint;
+use mz_sink_core::chunk::Chunk;
+use mz_sink_core::types::{Frontier, View};
 use mz_sink_driver::{Page, ReadBack, Retire, Sink};
-use mz_sink_protocol::batch::{BatchInfo, BatchRows, PullError, SinkError};
-use mz_sink_protocol::checkpoint::Checkpoint;
-use mz_sink_protocol::chunk::Chunk;
-use mz_sink_protocol::types::{Frontier, View};
 use mz_sink_sandbox::Hazard;
 
 use crate::record::Strike;
@@ -245,7 +245,7 @@ impl BatchRows for Pulled {
         self.rows.rewind();
     }
 
-    fn piece(&self) -> Option<mz_sink_protocol::batch::Piece> {
+    fn piece(&self) -> Option<mz_sink_core::batch::Piece> {
         self.rows.piece()
     }
 

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mz_sink_protocol::types::{Envelope, Guarantee};
+use mz_sink_core::types::{Envelope, Guarantee};
 use wasmtime::component::{Component, HasSelf, Linker};
 use wasmtime::{Store, Strategy, UpdateDeadline};
 

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use mz_sink_protocol::batch::{BatchInfo, Failure, PullError, SinkError};
-use mz_sink_protocol::checkpoint::MAX_BYTES;
-use mz_sink_protocol::chunk::{self, Chunk};
-use mz_sink_protocol::typed::catalog_name;
-use mz_sink_protocol::types::{self, Envelope, Guarantee, View};
+use mz_sink_core::batch::{BatchInfo, Failure, PullError, SinkError};
+use mz_sink_core::checkpoint::MAX_BYTES;
+use mz_sink_core::chunk::{self, Chunk};
+use mz_sink_core::typed::catalog_name;
+use mz_sink_core::types::{self, Envelope, Guarantee, View};
 
 use crate::bindings::exports::materialize::sink::sink as exported;
 use crate::bindings::materialize::sink::{changes, types as wit};

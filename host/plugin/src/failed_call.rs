@@ -4,7 +4,7 @@
 use std::fmt::Write as _;
 use std::sync::{Arc, Mutex};
 
-use mz_sink_protocol::batch::SinkError;
+use mz_sink_core::batch::SinkError;
 use wasmtime::WasmBacktrace;
 
 use crate::host::{Responses, TargetResponse};
@@ -132,7 +132,7 @@ impl Evidence {
 
 #[cfg(test)]
 mod tests {
-    use mz_sink_protocol::batch::Failure;
+    use mz_sink_core::batch::Failure;
     use wasmtime::{Instance, Module, Store, Strategy};
 
     use super::*;

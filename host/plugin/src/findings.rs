@@ -5,7 +5,7 @@
 
 use std::sync::{Arc, Mutex};
 
-use mz_sink_protocol::batch::SinkError;
+use mz_sink_core::batch::SinkError;
 use tokio::time::Instant;
 
 use crate::bindings::materialize::sink::log::Level;

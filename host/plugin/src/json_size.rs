@@ -1,7 +1,7 @@
 //! Estimates how long rows are as JSON, before any of them has been read.
 
-use mz_sink_protocol::chunk::{ColumnData, Values};
-use mz_sink_protocol::types::{Column, View};
+use mz_sink_core::chunk::{ColumnData, Values};
+use mz_sink_core::types::{Column, View};
 
 /// Bytes of a row in JSON in addition to its columns: position, time, operation and so on.
 const ROW: usize = 80;

@@ -10,8 +10,8 @@
 //! ```
 //!
 //! A guest gets nothing but what [`PluginOptions`] grants; whatever it does, the host only sees
-//! a [`SinkError`](mz_sink_protocol::batch::SinkError). This crate must not contain the protocol
-//! (when to write, retry or give up is decided in `mz-sink-protocol`), nor know any target:
+//! a [`SinkError`](mz_sink_core::batch::SinkError). This crate must not contain the protocol
+//! (when to write, retry or give up is decided in `mz-sink-core`), nor know any target:
 //! network access comes from crates that implement [`Capability`].
 
 mod artifact;

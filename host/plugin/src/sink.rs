@@ -8,9 +8,9 @@ mod views;
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use mz_sink_protocol::batch::{BatchRows, SinkError};
-use mz_sink_protocol::declared::Declaration;
-use mz_sink_protocol::types::{Envelope, Frontier, View};
+use mz_sink_core::batch::{BatchRows, SinkError};
+use mz_sink_core::declared::Declaration;
+use mz_sink_core::types::{Envelope, Frontier, View};
 use wasmtime_wasi::I32Exit;
 
 use crate::bindings::exports::materialize::sink::sink::Context;

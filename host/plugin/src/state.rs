@@ -22,7 +22,7 @@ mod wasi_context;
 
 use std::sync::Arc;
 
-use mz_sink_protocol::json::RowWriter;
+use mz_sink_core::json::RowWriter;
 use wasmtime_wasi::{WasiCtxView, WasiView};
 
 use crate::bindings::materialize::sink::types;

@@ -1,6 +1,6 @@
 //! The result of a check.
 
-use mz_sink_protocol::session::SessionError;
+use mz_sink_core::session::SessionError;
 use serde::Serialize;
 
 /// The severity of a finding.

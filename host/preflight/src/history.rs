@@ -1,10 +1,10 @@
 //! Checks whether an object keeps enough history for a sink to resume. The suggested remedy depends
 //! on which features the server supports.
 
-use mz_sink_protocol::catalog::{Refresh, ResolvedObject, Table};
-use mz_sink_protocol::classify::is_retention_unavailable;
-use mz_sink_protocol::recovery::{Forecast, Recovery};
-use mz_sink_protocol::server_error::ServerError;
+use mz_sink_core::catalog::{Refresh, ResolvedObject, Table};
+use mz_sink_core::classify::is_retention_unavailable;
+use mz_sink_core::recovery::{Forecast, Recovery};
+use mz_sink_core::server_error::ServerError;
 
 use super::{Finding, Level, fitness};
 
@@ -20,7 +20,7 @@ pub enum RetentionSupport {
 }
 
 impl RetentionSupport {
-    /// Reads the response to [`mz_sink_protocol::statements::probe_retention`].
+    /// Reads the response to [`mz_sink_core::statements::probe_retention`].
     pub fn from_probe(response: &Result<Table, ServerError>) -> Self {
         match response {
             Ok(_) => Self::Available,

@@ -1,10 +1,10 @@
 //! Checks an object and its key.
 
-use mz_sink_protocol::catalog::{Object, ResolvedObject, Table};
-use mz_sink_protocol::recovery::SinkSpec;
-use mz_sink_protocol::session::{KeyCheck, SessionConfig, ViewConfig};
-use mz_sink_protocol::statements::identifier;
-use mz_sink_protocol::types::View;
+use mz_sink_core::catalog::{Object, ResolvedObject, Table};
+use mz_sink_core::recovery::SinkSpec;
+use mz_sink_core::session::{KeyCheck, SessionConfig, ViewConfig};
+use mz_sink_core::statements::identifier;
+use mz_sink_core::types::View;
 
 use crate::{Finding, Level};
 

@@ -1,10 +1,10 @@
 //! Reports how a run would continue from the stored checkpoint.
 
-use mz_sink_protocol::catalog::{Change, Object};
-use mz_sink_protocol::checkpoint::Checkpoint;
-use mz_sink_protocol::recovery::{Cause, Forecast, Recovery};
-use mz_sink_protocol::release::resume_as_of;
-use mz_sink_protocol::types::{CLOSED, Frontier, View};
+use mz_sink_core::catalog::{Change, Object};
+use mz_sink_core::checkpoint::Checkpoint;
+use mz_sink_core::recovery::{Cause, Forecast, Recovery};
+use mz_sink_core::release::resume_as_of;
+use mz_sink_core::types::{CLOSED, Frontier, View};
 
 use super::{Finding, Level};
 

@@ -1,11 +1,11 @@
 use std::time::Duration;
 
-use mz_sink_protocol::catalog::{Frontiers, IdentityPolicy, Object, ResolvedObject};
-use mz_sink_protocol::checkpoint::{Checkpoint, FORMAT};
-use mz_sink_protocol::recovery::{Forecast, Settings, SinkSpec};
-use mz_sink_protocol::session::OnHistoryLoss;
-use mz_sink_protocol::session::{SessionConfig, ViewConfig};
-use mz_sink_protocol::types::{CLOSED, Column, ColumnType, Envelope, Frontier, View};
+use mz_sink_core::catalog::{Frontiers, IdentityPolicy, Object, ResolvedObject};
+use mz_sink_core::checkpoint::{Checkpoint, FORMAT};
+use mz_sink_core::recovery::{Forecast, Settings, SinkSpec};
+use mz_sink_core::session::OnHistoryLoss;
+use mz_sink_core::session::{SessionConfig, ViewConfig};
+use mz_sink_core::types::{CLOSED, Column, ColumnType, Envelope, Frontier, View};
 
 use super::*;
 

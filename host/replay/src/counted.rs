@@ -12,14 +12,14 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use mz_sink_compare::{Form, PageError, Row};
-use mz_sink_protocol::checkpoint::Checkpoint;
-use mz_sink_protocol::chunk::Chunk;
-use mz_sink_protocol::dead_letter::Entry;
-use mz_sink_protocol::decode::{Decoded, Decoder, Fields};
-use mz_sink_protocol::keys;
-use mz_sink_protocol::release::{StreamError, resume_as_of};
-use mz_sink_protocol::typed::ValueForm;
-use mz_sink_protocol::types::{Envelope, Op, Timestamp, View};
+use mz_sink_core::checkpoint::Checkpoint;
+use mz_sink_core::chunk::Chunk;
+use mz_sink_core::dead_letter::Entry;
+use mz_sink_core::decode::{Decoded, Decoder, Fields};
+use mz_sink_core::keys;
+use mz_sink_core::release::{StreamError, resume_as_of};
+use mz_sink_core::typed::ValueForm;
+use mz_sink_core::types::{Envelope, Op, Timestamp, View};
 
 use super::{ReplayError, Replayed, Stays, kept};
 

@@ -1,11 +1,11 @@
 //! Why a replay fails, or leaves a dead letter in its store.
 
 use mz_sink_compare::PageError;
+use mz_sink_core::checkpoint::CheckpointError;
+use mz_sink_core::decode::DecodeError;
+use mz_sink_core::release::StreamError;
+use mz_sink_core::types::{Frontier, Timestamp};
 use mz_sink_message::Message;
-use mz_sink_protocol::checkpoint::CheckpointError;
-use mz_sink_protocol::decode::DecodeError;
-use mz_sink_protocol::release::StreamError;
-use mz_sink_protocol::types::{Frontier, Timestamp};
 
 /// Why dead letters cannot be replayed. Never contains values.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

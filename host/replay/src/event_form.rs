@@ -1,10 +1,10 @@
 //! Reconstructs the original form of a dead-lettered event: its columns, and the kind of batch that
 //! contained it.
 
-use mz_sink_protocol::dead_letter::{Entry, IN_RESYNC};
-use mz_sink_protocol::pairing::{extended, reserved_column, strip};
-use mz_sink_protocol::typed::add_element_types;
-use mz_sink_protocol::types::View;
+use mz_sink_core::dead_letter::{Entry, IN_RESYNC};
+use mz_sink_core::pairing::{extended, reserved_column, strip};
+use mz_sink_core::typed::add_element_types;
+use mz_sink_core::types::View;
 
 use super::Stays;
 

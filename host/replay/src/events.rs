@@ -4,10 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 pub use super::event_form::{EventForm, EventKind};
-use mz_sink_protocol::chunk::Chunk;
-use mz_sink_protocol::dead_letter::Entry;
-use mz_sink_protocol::pairing;
-use mz_sink_protocol::types::{Envelope, View};
+use mz_sink_core::chunk::Chunk;
+use mz_sink_core::dead_letter::Entry;
+use mz_sink_core::pairing;
+use mz_sink_core::types::{Envelope, View};
 
 use super::{Replayed, Stays, follow_up, kept};
 

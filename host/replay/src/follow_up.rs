@@ -13,10 +13,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use mz_sink_protocol::chunk::Chunk;
-use mz_sink_protocol::dead_letter::Entry;
-use mz_sink_protocol::keys;
-use mz_sink_protocol::types::View;
+use mz_sink_core::chunk::Chunk;
+use mz_sink_core::dead_letter::Entry;
+use mz_sink_core::keys;
+use mz_sink_core::types::View;
 
 use super::{Replayed, Stays};
 

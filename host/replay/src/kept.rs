@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use mz_sink_compare::normal_key;
-use mz_sink_protocol::chunk::Chunk;
-use mz_sink_protocol::dead_letter::{Change, Entry};
-use mz_sink_protocol::decode::Decoder;
-use mz_sink_protocol::keys;
-use mz_sink_protocol::types::{Envelope, Timestamp, View};
+use mz_sink_core::chunk::Chunk;
+use mz_sink_core::dead_letter::{Change, Entry};
+use mz_sink_core::decode::Decoder;
+use mz_sink_core::keys;
+use mz_sink_core::types::{Envelope, Timestamp, View};
 
 use super::Stays;
 

@@ -8,13 +8,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use mz_sink_compare::normal_key;
-use mz_sink_protocol::chunk::Chunk;
-use mz_sink_protocol::dead_letter::{Entry, KEY_VIOLATION};
-use mz_sink_protocol::decode::{Decoded, Decoder, Fields};
-use mz_sink_protocol::delivery::POSSIBLE_LEFTOVER;
-use mz_sink_protocol::release::{StreamError, resume_as_of};
-use mz_sink_protocol::types::{Envelope, Frontier, Op, Timestamp, View};
-use mz_sink_protocol::{keys, netting};
+use mz_sink_core::chunk::Chunk;
+use mz_sink_core::dead_letter::{Entry, KEY_VIOLATION};
+use mz_sink_core::decode::{Decoded, Decoder, Fields};
+use mz_sink_core::delivery::POSSIBLE_LEFTOVER;
+use mz_sink_core::release::{StreamError, resume_as_of};
+use mz_sink_core::types::{Envelope, Frontier, Op, Timestamp, View};
+use mz_sink_core::{keys, netting};
 
 use crate::follow_up::is_placeholder;
 use crate::{ReplayError, Replayed, Stays, kept};

@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use mz_sink_protocol::chunk::{Chunk, Value};
-use mz_sink_protocol::dead_letter::Entry;
-use mz_sink_protocol::keys;
-use mz_sink_protocol::types::{Envelope, Op, Timestamp, View};
+use mz_sink_core::chunk::{Chunk, Value};
+use mz_sink_core::dead_letter::Entry;
+use mz_sink_core::keys;
+use mz_sink_core::types::{Envelope, Op, Timestamp, View};
 
 use super::Stays;
 use super::event_form::EventForm;

@@ -3,10 +3,10 @@
 
 use std::collections::BTreeSet;
 
-use mz_sink_protocol::catalog::{CatalogError, Object};
-use mz_sink_protocol::dead_letter::Entry;
-use mz_sink_protocol::session::{SessionConfig, SessionError};
-use mz_sink_protocol::types::{Envelope, View};
+use mz_sink_core::catalog::{CatalogError, Object};
+use mz_sink_core::dead_letter::Entry;
+use mz_sink_core::session::{SessionConfig, SessionError};
+use mz_sink_core::types::{Envelope, View};
 
 use super::read::{Committed, ReplayOptions, ViewRead};
 use super::{ReplayError, Replayed, events, follow_up};

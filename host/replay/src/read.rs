@@ -9,15 +9,15 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use mz_sink_compare::PageError;
-use mz_sink_protocol::catalog::ResolvedObject;
-use mz_sink_protocol::checkpoint::Checkpoint;
-use mz_sink_protocol::dead_letter::Entry;
-use mz_sink_protocol::decode::{Decoder, Fields};
-use mz_sink_protocol::release::{Start, StreamError, resume_as_of};
-use mz_sink_protocol::scan::Scan;
-use mz_sink_protocol::session::SessionConfig;
-use mz_sink_protocol::slice::Relation;
-use mz_sink_protocol::types::{CLOSED, Envelope, Frontier, Guarantee, Timestamp, View};
+use mz_sink_core::catalog::ResolvedObject;
+use mz_sink_core::checkpoint::Checkpoint;
+use mz_sink_core::dead_letter::Entry;
+use mz_sink_core::decode::{Decoder, Fields};
+use mz_sink_core::release::{Start, StreamError, resume_as_of};
+use mz_sink_core::scan::Scan;
+use mz_sink_core::session::SessionConfig;
+use mz_sink_core::slice::Relation;
+use mz_sink_core::types::{CLOSED, Envelope, Frontier, Guarantee, Timestamp, View};
 
 use super::keyed::FirstRows;
 use super::{CountedReplay, ReplayError, Replayed, ViewReplay};
@@ -34,7 +34,7 @@ pub struct ReplayOptions {
     /// Whether an at-least-once sink accepts a partial snapshot: replayed rows can be sent as
     /// snapshot events, and the sink does not treat them as the whole view.
     pub replays_snapshots: bool,
-    /// Whether the sink gets [previous rows](mz_sink_protocol::pairing).
+    /// Whether the sink gets [previous rows](mz_sink_core::pairing).
     pub pairs_rows: bool,
     /// Whether this is a dry run, which writes nothing.
     pub is_rehearsal: bool,

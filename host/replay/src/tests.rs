@@ -1,15 +1,15 @@
 mod read;
 mod rows;
 
-use mz_sink_protocol::checkpoint::{Checkpoint, FORMAT};
-use mz_sink_protocol::chunk::Chunk;
-use mz_sink_protocol::chunk::Value;
-use mz_sink_protocol::dead_letter::Entry;
-use mz_sink_protocol::dead_letter::{Letters, Refused};
-use mz_sink_protocol::decode::Decoder;
-use mz_sink_protocol::keys;
-use mz_sink_protocol::types::{ColumnType, Op};
-use mz_sink_protocol::types::{Envelope, Frontier, Timestamp, View};
+use mz_sink_core::checkpoint::{Checkpoint, FORMAT};
+use mz_sink_core::chunk::Chunk;
+use mz_sink_core::chunk::Value;
+use mz_sink_core::dead_letter::Entry;
+use mz_sink_core::dead_letter::{Letters, Refused};
+use mz_sink_core::decode::Decoder;
+use mz_sink_core::keys;
+use mz_sink_core::types::{ColumnType, Op};
+use mz_sink_core::types::{Envelope, Frontier, Timestamp, View};
 
 use super::*;
 use rows::{change, decoder_for, deletion, progress, view};
@@ -347,7 +347,7 @@ fn an_uncommitted_dead_letter_is_not_replayed() {
     assert_eq!(
         early(
             Envelope::Upsert,
-            mz_sink_protocol::types::CLOSED,
+            mz_sink_core::types::CLOSED,
             deletion(10, 1)
         ),
         None

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use mz_sink_protocol::batch::BatchInfo;
-use mz_sink_protocol::checkpoint::Checkpoint;
-use mz_sink_protocol::chunk::Chunk;
-use mz_sink_protocol::types::Frontier;
+use mz_sink_core::batch::BatchInfo;
+use mz_sink_core::checkpoint::Checkpoint;
+use mz_sink_core::chunk::Chunk;
+use mz_sink_core::types::Frontier;
 
 use super::{ReplayError, Replayed};
 

@@ -2,14 +2,14 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use mz_sink_core::admission;
+use mz_sink_core::checkpoint::{Checkpoint, ViewIdentity};
+use mz_sink_core::other_rows;
+use mz_sink_core::session::SessionError;
+use mz_sink_core::steer::{self, Operator, SteerError, accept_changes};
+use mz_sink_core::types::{Envelope, Guarantee};
 use mz_sink_driver::{CommandFailure, SteerFailure, steer};
 use mz_sink_driver::{Source as _, look_up};
-use mz_sink_protocol::admission;
-use mz_sink_protocol::checkpoint::{Checkpoint, ViewIdentity};
-use mz_sink_protocol::other_rows;
-use mz_sink_protocol::session::SessionError;
-use mz_sink_protocol::steer::{self, Operator, SteerError, accept_changes};
-use mz_sink_protocol::types::{Envelope, Guarantee};
 
 use crate::deployment::{Deployment, schema_policy};
 use crate::escape::one_line;

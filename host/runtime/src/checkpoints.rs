@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use mz_sink_checkpoints::{Checkpoints, FileCheckpoint, PostgresCheckpoint};
 use mz_sink_config::{CheckpointStore, Config};
+use mz_sink_core::delivery::DeliveryMode;
+use mz_sink_core::other_rows::{self, OtherRows};
+use mz_sink_core::types::{Envelope, Guarantee};
 use mz_sink_driver::{Checkpointed, Keeper, LeaseTerms};
-use mz_sink_protocol::delivery::DeliveryMode;
-use mz_sink_protocol::other_rows::{self, OtherRows};
-use mz_sink_protocol::types::{Envelope, Guarantee};
 use mz_sink_sandbox::Inspection;
 
 use crate::deployment::connect_options;

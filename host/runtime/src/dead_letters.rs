@@ -13,11 +13,11 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
 
 use mz_sink_config::Config;
+use mz_sink_core::classify::ErrorClass;
+use mz_sink_core::dead_letter::Entry;
+use mz_sink_core::session::SessionError;
 use mz_sink_driver::{LetterFile, RepairHooks, ReplayFailure};
 use mz_sink_message::{Message, command, plural};
-use mz_sink_protocol::classify::ErrorClass;
-use mz_sink_protocol::dead_letter::Entry;
-use mz_sink_protocol::session::SessionError;
 use mz_sink_replay::Replayed;
 use mz_sink_replay::read::ReplayOptions;
 

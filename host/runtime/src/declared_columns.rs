@@ -1,9 +1,9 @@
 //! Checks a configuration against the columns that its sink declares. Internal.
 
 use mz_sink_config::{Config, SourceView};
-use mz_sink_protocol::catalog::split_name;
-use mz_sink_protocol::declared::Declaration;
-use mz_sink_protocol::typed;
+use mz_sink_core::catalog::split_name;
+use mz_sink_core::declared::Declaration;
+use mz_sink_core::typed;
 use mz_sink_sandbox::Inspection;
 
 use crate::failure::Failure;

@@ -3,10 +3,10 @@
 
 use std::process::ExitCode;
 
+use mz_sink_core::batch::{self, SinkError};
+use mz_sink_core::session::SessionError;
 use mz_sink_message::excerpt::{MAX_MESSAGE, excerpt};
 use mz_sink_message::{Audience, Message, Part};
-use mz_sink_protocol::batch::{self, SinkError};
-use mz_sink_protocol::session::SessionError;
 
 /// The error codes of exhausted retries. They count as transient, because the outage may still end
 /// without intervention.

@@ -4,10 +4,10 @@
 
 use std::time::Duration;
 
+use mz_sink_core::catalog::{CatalogError, ObjectName};
+use mz_sink_core::session::{Outcome, SessionError};
+use mz_sink_core::statements::identifier;
 use mz_sink_driver::{Source as _, look_up};
-use mz_sink_protocol::catalog::{CatalogError, ObjectName};
-use mz_sink_protocol::session::{Outcome, SessionError};
-use mz_sink_protocol::statements::identifier;
 
 use crate::Deployment;
 

@@ -12,9 +12,9 @@ use std::time::{Duration, SystemTime};
 
 use mz_sink_compare::verification::Verification;
 use mz_sink_config::Config;
+use mz_sink_core::owner::Hex;
 use mz_sink_health::verdict::Process;
 use mz_sink_message::Message;
-use mz_sink_protocol::owner::Hex;
 use serde::{Deserialize, Serialize};
 
 use crate::failure::Failure;

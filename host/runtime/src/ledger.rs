@@ -1,10 +1,10 @@
 //! Inspects and removes the ledger in a sink's [state](crate::state). Internal to the host; not a
 //! stable API.
 
+use mz_sink_core::ledger::{self, Manifest};
+use mz_sink_core::session::SessionError;
 use mz_sink_driver::ledger::{LedgerStore, StoreError};
 use mz_sink_message::Message;
-use mz_sink_protocol::ledger::{self, Manifest};
-use mz_sink_protocol::session::SessionError;
 
 use crate::deployment::Deployment;
 use crate::failure::Failure;

@@ -1,10 +1,10 @@
 //! Resolves the query or object of a subscription that has no checkpoint, as in `tail`.
 
+use mz_sink_core::catalog::{LookUp, ResolvedObject};
+use mz_sink_core::session::SessionError;
+use mz_sink_core::statements::{by_id, by_query};
+use mz_sink_core::types::Column;
 use mz_sink_driver::look_up;
-use mz_sink_protocol::catalog::{LookUp, ResolvedObject};
-use mz_sink_protocol::session::SessionError;
-use mz_sink_protocol::statements::{by_id, by_query};
-use mz_sink_protocol::types::Column;
 
 use crate::materialize::Materialize;
 

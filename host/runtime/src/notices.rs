@@ -3,14 +3,14 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
+use mz_sink_core::catalog::Change;
+use mz_sink_core::ledger::Status;
+use mz_sink_core::recovery::{Cause, Recovery, SinkSpec};
+use mz_sink_core::release::Start;
+use mz_sink_core::session::{Notice, OnHistoryLoss, ReadPlan};
 use mz_sink_driver::Progress;
 use mz_sink_message::{Message, command};
 use mz_sink_preflight::unproved_key;
-use mz_sink_protocol::catalog::Change;
-use mz_sink_protocol::ledger::Status;
-use mz_sink_protocol::recovery::{Cause, Recovery, SinkSpec};
-use mz_sink_protocol::release::Start;
-use mz_sink_protocol::session::{Notice, OnHistoryLoss, ReadPlan};
 
 use crate::escape::one_line;
 use crate::state::State;

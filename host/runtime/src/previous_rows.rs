@@ -2,7 +2,7 @@
 //! can provide that. Internal.
 
 use mz_sink_config::Config;
-use mz_sink_protocol::types::{Envelope, Guarantee};
+use mz_sink_core::types::{Envelope, Guarantee};
 use mz_sink_sandbox::Inspection;
 use serde_json::Value;
 

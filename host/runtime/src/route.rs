@@ -2,9 +2,9 @@
 
 use mz_sink_config::Config;
 use mz_sink_config::parse_url;
+use mz_sink_core::catalog::split_name;
+use mz_sink_core::statements::identifier;
 use mz_sink_message::{Message, assign};
-use mz_sink_protocol::catalog::split_name;
-use mz_sink_protocol::statements::identifier;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
+use mz_sink_core::batch::{BatchRows, SinkError};
+use mz_sink_core::other_rows::Occupancy;
+use mz_sink_core::types::{Frontier, View};
 use mz_sink_driver::{Hooks, Page, ReadBack, Retire, Traffic};
 use mz_sink_http::HttpClient;
-use mz_sink_protocol::batch::{BatchRows, SinkError};
-use mz_sink_protocol::other_rows::Occupancy;
-use mz_sink_protocol::types::{Frontier, View};
 use mz_sink_sandbox::{PluginSink, RequestOutcome};
 
 /// The page size for the `list` calls that check whether a target is empty.

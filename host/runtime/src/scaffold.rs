@@ -30,8 +30,8 @@ use std::path::Path;
 
 use mz_sink_builtins::{Builtin, Preset, Protocol, TargetError};
 use mz_sink_config::{ComponentPlace, Config};
+use mz_sink_core::evolution::address;
 use mz_sink_message::Message;
-use mz_sink_protocol::evolution::address;
 use mz_sink_sandbox::Inspection;
 use sha2::{Digest, Sha256};
 use toml::{Table, Value};

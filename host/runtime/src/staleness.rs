@@ -6,11 +6,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use mz_sink_core::catalog::{self, ObjectName, Table, is_allowed};
+use mz_sink_core::statements::literal;
+use mz_sink_core::types::CLOSED;
 use mz_sink_driver::{Progress, Source as _, Staleness, StoppedSource, clock_skew, look_up};
 use mz_sink_message::{Message, command_with, text};
-use mz_sink_protocol::catalog::{self, ObjectName, Table, is_allowed};
-use mz_sink_protocol::statements::literal;
-use mz_sink_protocol::types::CLOSED;
 use mz_sink_sandbox::{CallFailure, FailureRecorder as _, TargetResponse};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;

@@ -15,11 +15,11 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use mz_sink_compare::verification::{MAX_REPAIRS, RepairEffect};
 use mz_sink_config::Config;
+use mz_sink_core::classify::ErrorClass;
+use mz_sink_core::session::{KeyCheck, OnKeyViolation, SessionError};
+use mz_sink_core::types::Guarantee;
 use mz_sink_driver::{Verified, VerifyFailure, VerifyLimits, VerifyOptions, VerifyProgress};
 use mz_sink_message::{command, short_command};
-use mz_sink_protocol::classify::ErrorClass;
-use mz_sink_protocol::session::{KeyCheck, OnKeyViolation, SessionError};
-use mz_sink_protocol::types::Guarantee;
 
 use crate::{Deployment, Failure, dead_letters};
 use pacing::ReadPacer;

@@ -8,10 +8,10 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use mz_sink_config::{ComponentPlace, Config};
+use mz_sink_core::delivery::DeliveryMode;
+use mz_sink_core::types::Envelope;
 use mz_sink_driver::{Progress, SpillFiles};
 use mz_sink_http::RateLimiter;
-use mz_sink_protocol::delivery::DeliveryMode;
-use mz_sink_protocol::types::Envelope;
 use mz_sink_sandbox::{Counts, Engine, Usage};
 use mz_sink_scheduler::Share;
 use tokio::runtime::Handle;
@@ -38,7 +38,7 @@ pub struct WorkerContext {
     /// The runtime for guest code; by default the current one.
     pub sink_threads: Option<Handle>,
     /// How long another writer must be idle before this worker takes over. See
-    /// [`SessionConfig::take_over_after`](mz_sink_protocol::session::SessionConfig).
+    /// [`SessionConfig::take_over_after`](mz_sink_core::session::SessionConfig).
     pub take_over_after: Option<Duration>,
     /// Progress counters carried over from earlier workers.
     pub progress: Option<Arc<Progress>>,

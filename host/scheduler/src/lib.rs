@@ -1,7 +1,7 @@
 //! Weighted fair sharing of limited resources between tenants.
 //!
 //! [`FairQueue`] decides the order, and [`FairSemaphore`] lets tasks wait on it. This crate must not
-//! use I/O, a clock, randomness or an async runtime, because `mz-sink-core` re-exports the queue.
+//! use I/O, a clock, randomness or an async runtime.
 
 mod queue;
 mod semaphore;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use mz_sink_protocol::decode::Fields;
+use mz_sink_core::decode::Fields;
 use tokio_postgres::{Error, SimpleQueryRow};
 
 /// The span of a NULL, which is not a range of any data.

@@ -7,7 +7,7 @@ use std::task::{Context, Poll};
 
 use futures::StreamExt as _;
 use mz_sink_connect::{Lost, RowTap, not_connected};
-use mz_sink_protocol::server_error::ServerError;
+use mz_sink_core::server_error::ServerError;
 use tokio_postgres::{SimpleQueryMessage, SimpleQueryStream};
 
 use crate::block::RowBlock;

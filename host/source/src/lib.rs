@@ -22,7 +22,7 @@
 //!       anything that fails ─────────────────────────> ServerError, as reported
 //! ```
 //!
-//! `mz-sink-connect` makes the connection. This crate must not contain SQL or decide what an error means: `mz-sink-protocol` does both.
+//! `mz-sink-connect` makes the connection. This crate must not contain SQL or decide what an error means: `mz-sink-core` does both.
 
 mod block;
 mod fetch;

@@ -4,10 +4,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use mz_sink_connect::{ConnectOptions, not_connected, secret};
+use mz_sink_core::budget::MemoryBudget;
+use mz_sink_core::catalog::{ResolvedObject, Table};
+use mz_sink_core::server_error::ServerError;
 use mz_sink_driver::BlockEnd;
-use mz_sink_protocol::budget::MemoryBudget;
-use mz_sink_protocol::catalog::{ResolvedObject, Table};
-use mz_sink_protocol::server_error::ServerError;
 
 use crate::{Row, RowBlock, Session};
 

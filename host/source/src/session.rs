@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use futures::TryStreamExt as _;
 use mz_sink_connect::{ConnectOptions, Connected, connect, not_connected};
-use mz_sink_protocol::catalog::Table;
-use mz_sink_protocol::server_error::ServerError;
+use mz_sink_core::catalog::Table;
+use mz_sink_core::server_error::ServerError;
 use tokio_postgres::{Error, SimpleQueryMessage, SimpleQueryStream};
 
 use crate::block::RowBlock;

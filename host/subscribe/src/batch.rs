@@ -3,9 +3,9 @@
 use std::fmt;
 use std::sync::Arc;
 
-use mz_sink_protocol::batch::BatchInfo;
-use mz_sink_protocol::chunk::{Chunk, Value};
-use mz_sink_protocol::types::{Op, View};
+use mz_sink_core::batch::BatchInfo;
+use mz_sink_core::chunk::{Chunk, Value};
+use mz_sink_core::types::{Op, View};
 use mz_sink_text::Type;
 use serde::Deserialize;
 

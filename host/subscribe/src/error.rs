@@ -1,9 +1,9 @@
 //! The error type of this crate.
 
+use mz_sink_core::catalog::CatalogError;
+use mz_sink_core::checkpoint::{CheckpointError, MAX_BYTES};
+use mz_sink_core::session::SessionError;
 use mz_sink_message::{Audience, Message};
-use mz_sink_protocol::catalog::CatalogError;
-use mz_sink_protocol::checkpoint::{CheckpointError, MAX_BYTES};
-use mz_sink_protocol::session::SessionError;
 
 /// Why a subscription has ended, or a row cannot be deserialized.
 #[derive(Debug, thiserror::Error)]

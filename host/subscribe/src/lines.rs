@@ -2,13 +2,13 @@
 
 mod part;
 
-use mz_sink_protocol::json;
+use mz_sink_core::json;
 use serde_json::json;
 
 use crate::batch::Batch;
 pub use part::write_part;
 
-/// Appends a line with the members of [`mz_sink_protocol::live::line`], and those needed to resume.
+/// Appends a line with the members of [`mz_sink_core::live::line`], and those needed to resume.
 pub fn write_rows(batch: &Batch, out: &mut Vec<u8>) {
     let exact = |time: u64| {
         if time > 1 << 53 {

@@ -2,8 +2,8 @@
 
 use std::io::Cursor;
 
-use mz_sink_protocol::chunk::{Chunk, Value};
-use mz_sink_protocol::types::View;
+use mz_sink_core::chunk::{Chunk, Value};
+use mz_sink_core::types::View;
 use mz_sink_text::Type;
 use serde::de::value::{BorrowedStrDeserializer, SeqDeserializer};
 use serde::de::{DeserializeSeed, Error as _, MapAccess, SeqAccess, Visitor};

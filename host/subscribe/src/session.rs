@@ -4,18 +4,16 @@ use std::path::PathBuf;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
+use mz_sink_core::budget::MemoryBudget;
+use mz_sink_core::catalog::{CatalogError, ObjectRef};
+use mz_sink_core::classify::ErrorClass;
+use mz_sink_core::evolution::SchemaPolicy;
+use mz_sink_core::recovery::{Holds, Keyword, Resync, Settings, SinkSpec};
+use mz_sink_core::session::context::PriorRun;
+use mz_sink_core::session::{KeyCheck, Notice, OnViewError, Outcome, SessionConfig, SessionError};
+use mz_sink_core::typed::ValueForm;
 use mz_sink_driver::budget::BudgetShare;
 use mz_sink_driver::{HistoryHolds, LogDeadLetters, NameWatch, Options, Services, SpillFiles};
-use mz_sink_protocol::budget::MemoryBudget;
-use mz_sink_protocol::catalog::{CatalogError, ObjectRef};
-use mz_sink_protocol::classify::ErrorClass;
-use mz_sink_protocol::evolution::SchemaPolicy;
-use mz_sink_protocol::recovery::{Holds, Keyword, Resync, Settings, SinkSpec};
-use mz_sink_protocol::session::context::PriorRun;
-use mz_sink_protocol::session::{
-    KeyCheck, Notice, OnViewError, Outcome, SessionConfig, SessionError,
-};
-use mz_sink_protocol::typed::ValueForm;
 use mz_sink_source::materialize::Materialize;
 use tokio::sync::{mpsc, watch};
 

@@ -7,10 +7,10 @@ use std::future::poll_fn;
 use std::ops::Range;
 use std::sync::Arc;
 
-use mz_sink_protocol::batch::{Access, BatchRows, Failure, PullError, SinkError};
-use mz_sink_protocol::checkpoint::Checkpoint;
-use mz_sink_protocol::chunk::Chunk;
-use mz_sink_protocol::types::{Op, View};
+use mz_sink_core::batch::{Access, BatchRows, Failure, PullError, SinkError};
+use mz_sink_core::checkpoint::Checkpoint;
+use mz_sink_core::chunk::Chunk;
+use mz_sink_core::types::{Op, View};
 use tokio::sync::{mpsc, watch};
 
 use crate::batch::{Batch, Schema};

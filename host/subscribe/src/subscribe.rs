@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use futures::Stream;
 use mz_sink_connect::{ConnectOptions, Names};
-use mz_sink_protocol::catalog::ObjectRef;
-use mz_sink_protocol::retry::RetryPolicy;
-use mz_sink_protocol::session::{OnKeyViolation, SessionConfig, ViewConfig};
-use mz_sink_protocol::types::{Envelope, Guarantee};
+use mz_sink_core::catalog::ObjectRef;
+use mz_sink_core::retry::RetryPolicy;
+use mz_sink_core::session::{OnKeyViolation, SessionConfig, ViewConfig};
+use mz_sink_core::types::{Envelope, Guarantee};
 use mz_sink_source::materialize::Materialize;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;

@@ -5,7 +5,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use mz_sink_protocol::checkpoint::Checkpoint;
+use mz_sink_core::checkpoint::Checkpoint;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::error::{Error, Kind};

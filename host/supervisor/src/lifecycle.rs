@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use mz_sink_admin::OperatorRequest;
 use mz_sink_config::tenants::TenantSink;
+use mz_sink_core::retry::{Retries, RetryPolicy};
 use mz_sink_health::Activity;
-use mz_sink_protocol::retry::{Retries, RetryPolicy};
 use mz_sink_runtime::deployment::LoadedComponent;
 use mz_sink_runtime::escape::one_line;
 use mz_sink_runtime::state::State;

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use mz_sink_config::tenants::{Listing, SinkName, TenantSink};
-use mz_sink_protocol::session::KeyCheck;
+use mz_sink_core::session::KeyCheck;
 
 /// A tenant's connections for the catalog, names and holds.
 const SHARED: usize = 6;

@@ -1,6 +1,6 @@
 //! Responds to the core's lookups as the catalog of a real Materialize would.
 
-use mz_sink_protocol::typed::catalog_name;
+use mz_sink_core::typed::catalog_name;
 
 use crate::statement::literals;
 

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
 
+use mz_sink_core::decode::Fields;
 use mz_sink_driver::RowBlock;
-use mz_sink_protocol::decode::Fields;
 
 use crate::statement::Subscribe;
 

@@ -1,6 +1,6 @@
 //! Errors as the core gets them.
 
-use mz_sink_protocol::server_error::{ErrorKind, ServerError};
+use mz_sink_core::server_error::{ErrorKind, ServerError};
 
 /// An error response with this SQLSTATE.
 pub fn server_error(code: &str, message: &str) -> ServerError {

@@ -102,9 +102,9 @@ fn unquote(rest: &mut &str, quote: char) -> String {
 
 #[cfg(test)]
 mod tests {
-    use mz_sink_protocol::release::Start;
-    use mz_sink_protocol::statements;
-    use mz_sink_protocol::types::Envelope;
+    use mz_sink_core::release::Start;
+    use mz_sink_core::statements;
+    use mz_sink_core::types::Envelope;
 
     use super::*;
 

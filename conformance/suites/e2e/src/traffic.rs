@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use mz_sink_protocol::server_error::ErrorKind;
+use mz_sink_core::server_error::ErrorKind;
 use mz_sink_source::Session;
 use tokio::sync::{RwLock, RwLockWriteGuard};
 

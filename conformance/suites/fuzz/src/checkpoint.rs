@@ -4,7 +4,7 @@
 //! error never quotes the text.
 
 use crate::read;
-use mz_sink_protocol::checkpoint::Checkpoint;
+use mz_sink_core::checkpoint::Checkpoint;
 
 /// Runs one input.
 pub fn run(data: &[u8]) {

@@ -1,7 +1,7 @@
 //! A file of dead letters may have been cut, edited or written by another version.
 
 use crate::read;
-use mz_sink_protocol::dead_letter::{Letters, Selection};
+use mz_sink_core::dead_letter::{Letters, Selection};
 
 /// Runs one input.
 pub fn run(data: &[u8]) {

@@ -4,11 +4,11 @@
 
 use crate::read;
 use arbitrary::Arbitrary;
-use mz_sink_protocol::catalog::column_type;
-use mz_sink_protocol::chunk::{Chunk, Value};
-use mz_sink_protocol::decode::{Decoded, Decoder, Fields};
-use mz_sink_protocol::types::{Column, Envelope, View};
-use mz_sink_protocol::{json, text};
+use mz_sink_core::catalog::column_type;
+use mz_sink_core::chunk::{Chunk, Value};
+use mz_sink_core::decode::{Decoded, Decoder, Fields};
+use mz_sink_core::types::{Column, Envelope, View};
+use mz_sink_core::{json, text};
 
 #[derive(Arbitrary, Debug)]
 struct Input<'a> {

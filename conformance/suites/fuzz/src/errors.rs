@@ -1,9 +1,9 @@
 //! A server can send any error text. Each one gets a class, and only our own texts are shown.
 
 use crate::read;
-use mz_sink_protocol::classify::{Phase, classify};
-use mz_sink_protocol::server_error::{ErrorKind, ServerError};
-use mz_sink_protocol::session::SessionError;
+use mz_sink_core::classify::{Phase, classify};
+use mz_sink_core::server_error::{ErrorKind, ServerError};
+use mz_sink_core::session::SessionError;
 
 /// Runs one input.
 pub fn run(data: &[u8]) {

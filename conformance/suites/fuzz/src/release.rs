@@ -5,11 +5,11 @@
 
 use crate::read;
 use arbitrary::Arbitrary;
-use mz_sink_protocol::chunk::{Chunk, Value};
-use mz_sink_protocol::cut;
-use mz_sink_protocol::decode::{Decoder, Fields};
-use mz_sink_protocol::release::{Held, Start};
-use mz_sink_protocol::types::{Column, ColumnType, Envelope, Frontier, View};
+use mz_sink_core::chunk::{Chunk, Value};
+use mz_sink_core::cut;
+use mz_sink_core::decode::{Decoder, Fields};
+use mz_sink_core::release::{Held, Start};
+use mz_sink_core::types::{Column, ColumnType, Envelope, Frontier, View};
 
 #[derive(Arbitrary, Debug)]
 enum Step {
@@ -101,7 +101,7 @@ impl Consumer {
                     Value::Text(text) => text.len(),
                     _ => usize::MAX,
                 };
-                let is_put = chunk.op(row) == mz_sink_protocol::types::Op::Put;
+                let is_put = chunk.op(row) == mz_sink_core::types::Op::Put;
                 self.got.push((time, is_put, key, value));
             }
         }

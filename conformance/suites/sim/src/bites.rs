@@ -53,7 +53,7 @@ pub fn bite(bug: Bug, threads: usize) -> Bite {
 
 #[cfg(test)]
 mod tests {
-    use mz_sink_protocol::types::Envelope;
+    use mz_sink_core::types::Envelope;
 
     use super::*;
     use crate::profile::{Fault, Kind, Profile};

@@ -3,8 +3,8 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
+use mz_sink_core::budget::MemoryBudget;
 use mz_sink_driver::budget::BudgetShare;
-use mz_sink_protocol::budget::MemoryBudget;
 
 use crate::dice::Dice;
 use crate::state::Shared;

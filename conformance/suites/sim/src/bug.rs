@@ -1,7 +1,7 @@
 //! Deliberate bugs, which show that the simulator finds real ones.
 
 #[cfg(feature = "planted-bugs")]
-use mz_sink_protocol::planted::{LedgerBug, Planted};
+use mz_sink_core::planted::{LedgerBug, Planted};
 
 /// A bug in a sink.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -137,11 +137,11 @@ impl Bug {
 /// Adds the bug to the core on this thread, if it belongs there. Otherwise removes any earlier one.
 #[cfg(feature = "planted-bugs")]
 pub(crate) fn plant(bug: Option<Bug>) {
-    mz_sink_protocol::planted::plant(match bug.map(|bug| bug.place) {
+    mz_sink_core::planted::plant(match bug.map(|bug| bug.place) {
         Some(Place::Core(bug)) => Some(bug),
         _ => None,
     });
-    mz_sink_protocol::planted::plant_in_ledger(match bug.map(|bug| bug.place) {
+    mz_sink_core::planted::plant_in_ledger(match bug.map(|bug| bug.place) {
         Some(Place::Ledger(bug)) => Some(bug),
         _ => None,
     });

@@ -13,8 +13,8 @@ use crate::takeover;
 use crate::trouble;
 use crate::worker::Worker;
 use crate::world::{Traffic, view_name};
-use mz_sink_protocol::session::Outcome;
-use mz_sink_protocol::types::Envelope;
+use mz_sink_core::session::Outcome;
+use mz_sink_core::types::Envelope;
 
 /// In the calm phase, a worker must catch up within this time, in seconds.
 const CALM: u64 = 900;

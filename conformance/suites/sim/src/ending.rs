@@ -1,9 +1,7 @@
 //! Checks that a worker ends only for a valid reason.
 
-use mz_sink_protocol::session::{
-    OnHistoryLoss, OnKeyViolation, OnViewError, Outcome, SessionError,
-};
-use mz_sink_protocol::types::CLOSED;
+use mz_sink_core::session::{OnHistoryLoss, OnKeyViolation, OnViewError, Outcome, SessionError};
+use mz_sink_core::types::CLOSED;
 
 use crate::ids::WorkerId;
 use crate::state::State;

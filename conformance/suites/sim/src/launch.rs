@@ -4,19 +4,19 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use mz_sink_core::checkpoint::Checkpoint;
+use mz_sink_core::chunk::Chunk;
+use mz_sink_core::dead_letter::Refused;
+use mz_sink_core::delivery::POSSIBLE_LEFTOVER;
+use mz_sink_core::ledger::GapCause;
+use mz_sink_core::release::SegmentId;
+use mz_sink_core::session::{Notice, OnKeyViolation, Outcome, ReadPlan, SessionConfig};
+use mz_sink_core::steer::{Operator, SteerError, ask_for_snapshot};
 use mz_sink_driver::budget::BudgetPools;
 use mz_sink_driver::{
     Checkpointed, DeadLetters, HistoryHolds, Keeper, LeaseTerms, NameWatch, Services,
     SharedCatalog, SpillStore, replay, steer,
 };
-use mz_sink_protocol::checkpoint::Checkpoint;
-use mz_sink_protocol::chunk::Chunk;
-use mz_sink_protocol::dead_letter::Refused;
-use mz_sink_protocol::delivery::POSSIBLE_LEFTOVER;
-use mz_sink_protocol::ledger::GapCause;
-use mz_sink_protocol::release::SegmentId;
-use mz_sink_protocol::session::{Notice, OnKeyViolation, Outcome, ReadPlan, SessionConfig};
-use mz_sink_protocol::steer::{Operator, SteerError, ask_for_snapshot};
 use tokio::sync::watch;
 
 use crate::bug::ModelBug;

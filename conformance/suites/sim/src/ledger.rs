@@ -3,10 +3,10 @@
 
 use std::task::{Context, Poll, Waker};
 
+use mz_sink_core::ledger::{Manifest, tag};
 use mz_sink_driver::ledger::{
     LedgerOptions, LedgerStore, MemoryLedger, StoreError, StoreFuture, StoredManifest, Update,
 };
-use mz_sink_protocol::ledger::{Manifest, tag};
 
 use crate::dice::Dice;
 use crate::ids::{TargetId, WorkerId};

@@ -4,14 +4,14 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use materialize_model::cursor::{Block, TextRow};
+use mz_sink_core::catalog::Table;
+use mz_sink_core::server_error::ServerError;
 use mz_sink_driver::{BlockEnd, Source};
-use mz_sink_protocol::catalog::Table;
-use mz_sink_protocol::server_error::ServerError;
 
 use crate::dice::Dice;
 use crate::state::Shared;
 
-/// Serves only the subscription of [`mz_sink_protocol::statements::subscribe_names`], without faults.
+/// Serves only the subscription of [`mz_sink_core::statements::subscribe_names`], without faults.
 pub(crate) struct NameSource {
     sim: Shared,
     dice: Dice,

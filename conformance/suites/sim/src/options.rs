@@ -4,12 +4,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use mz_sink_core::catalog::ObjectRef;
+use mz_sink_core::recovery::{Keyword, Settings, SinkSpec};
+use mz_sink_core::session::{Notice, SessionConfig, ViewConfig};
+use mz_sink_core::types::Envelope;
+use mz_sink_core::types::Guarantee;
 use mz_sink_driver::{DeadLetters, Options, Progress, SpillFiles};
-use mz_sink_protocol::catalog::ObjectRef;
-use mz_sink_protocol::recovery::{Keyword, Settings, SinkSpec};
-use mz_sink_protocol::session::{Notice, SessionConfig, ViewConfig};
-use mz_sink_protocol::types::Envelope;
-use mz_sink_protocol::types::Guarantee;
 use tokio::sync::watch;
 
 use crate::profile::{Kind, Profile};

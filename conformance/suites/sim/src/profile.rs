@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use mz_sink_protocol::budget::MemoryBudget;
-use mz_sink_protocol::catalog::IdentityPolicy;
-use mz_sink_protocol::evolution::SchemaPolicy;
-use mz_sink_protocol::recovery::{Holds, Resync, Settings};
-use mz_sink_protocol::retry::RetryPolicy;
-use mz_sink_protocol::session::{KeyCheck, OnFailure, OnHistoryLoss, OnKeyViolation, OnViewError};
-use mz_sink_protocol::types::Envelope;
+use mz_sink_core::budget::MemoryBudget;
+use mz_sink_core::catalog::IdentityPolicy;
+use mz_sink_core::evolution::SchemaPolicy;
+use mz_sink_core::recovery::{Holds, Resync, Settings};
+use mz_sink_core::retry::RetryPolicy;
+use mz_sink_core::session::{KeyCheck, OnFailure, OnHistoryLoss, OnKeyViolation, OnViewError};
+use mz_sink_core::types::Envelope;
 
 use crate::dice::Dice;
 

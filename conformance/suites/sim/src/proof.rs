@@ -5,15 +5,15 @@ use std::ops::Bound;
 use std::time::Duration;
 
 use mz_sink_compare::Counts;
+use mz_sink_core::batch::SinkError;
+use mz_sink_core::catalog::CatalogError;
+use mz_sink_core::catalog::column_type;
+use mz_sink_core::dead_letter::{Entry, Letters};
+use mz_sink_core::session::SessionError;
+use mz_sink_core::types::{Column, View};
 use mz_sink_driver::{
     Page, ReadBack, VerifyFailure, VerifyOptions, VerifyProgress, verify as compare,
 };
-use mz_sink_protocol::batch::SinkError;
-use mz_sink_protocol::catalog::CatalogError;
-use mz_sink_protocol::catalog::column_type;
-use mz_sink_protocol::dead_letter::{Entry, Letters};
-use mz_sink_protocol::session::SessionError;
-use mz_sink_protocol::types::{Column, View};
 use mz_sink_replay::wrong_row;
 use serde_json::json;
 

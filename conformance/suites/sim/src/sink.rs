@@ -11,10 +11,10 @@ mod transactional;
 pub(crate) use pull::decoded;
 pub(crate) use store::ModelStore;
 
+use mz_sink_core::batch::{BatchInfo, BatchRows, SinkError};
+use mz_sink_core::checkpoint::Checkpoint;
+use mz_sink_core::types::View;
 use mz_sink_driver::Sink;
-use mz_sink_protocol::batch::{BatchInfo, BatchRows, SinkError};
-use mz_sink_protocol::checkpoint::Checkpoint;
-use mz_sink_protocol::types::View;
 
 use crate::dice::Dice;
 use crate::ids::{TargetId, WorkerId};

@@ -3,12 +3,12 @@
 
 use std::fmt;
 
+use mz_sink_core::owner::{Binding, Claim, Hex, Owner, Stamp};
+use mz_sink_core::recovery::SinkSpec;
+use mz_sink_core::session::SessionError;
+use mz_sink_core::types::View;
 use mz_sink_driver::ledger::LedgerOptions;
 use mz_sink_driver::state::{IdentifyFuture, Identity, Intent, Opening, SinkState};
-use mz_sink_protocol::owner::{Binding, Claim, Hex, Owner, Stamp};
-use mz_sink_protocol::recovery::SinkSpec;
-use mz_sink_protocol::session::SessionError;
-use mz_sink_protocol::types::View;
 
 pub(crate) struct ModelState {
     pub(crate) sink_id: String,

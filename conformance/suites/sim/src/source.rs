@@ -5,9 +5,9 @@ use std::time::Duration;
 use materialize_model::cursor::{Block, TextRow};
 use materialize_model::errors::{connection_lost, server_error};
 use materialize_model::statement::fetch_timeout;
+use mz_sink_core::catalog::Table;
+use mz_sink_core::server_error::ServerError;
 use mz_sink_driver::{BlockEnd, Source};
-use mz_sink_protocol::catalog::Table;
-use mz_sink_protocol::server_error::ServerError;
 use tokio::time::Instant;
 
 use crate::dice::Dice;
@@ -174,7 +174,7 @@ impl ModelSource {
                 },
             );
         }
-        if sql == mz_sink_protocol::statements::ENVIRONMENT {
+        if sql == mz_sink_core::statements::ENVIRONMENT {
             self.sim.state().count("a check of the environment");
         }
         if sql.starts_with("SELECT * ") && !table.rows.is_empty() {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt::Arguments;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use mz_sink_protocol::batch::BatchInfo;
+use mz_sink_core::batch::BatchInfo;
 use tokio::time::Instant;
 
 use crate::bug::ModelBug;

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
-use mz_sink_protocol::server_error::ServerError;
-use mz_sink_protocol::session::Outcome;
+use mz_sink_core::server_error::ServerError;
+use mz_sink_core::session::Outcome;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinHandle;
 

@@ -3,20 +3,19 @@
 //! The component runs in this process, as in the real program, and writes to a real store. Its
 //! instance is never replaced here, so memory that it does not free becomes visible.
 
-use std::ops::Deref as _;
 use std::sync::Arc;
 use std::time::Instant;
 
 use anyhow::{Result, anyhow, ensure};
 use kv_sim::Server;
-use mz_sink_plugin::http::{HttpClient, HttpGrant, HttpOptions, HttpPolicy};
-use mz_sink_plugin::postgres::PostgresClient;
-use mz_sink_plugin::{
-    Engine, EngineOptions, Limit, Limits, PluginOptions, PluginSink, SinkComponent,
+use mz_sink_core::batch::{BatchInfo, BatchRows, PullError};
+use mz_sink_core::chunk::{Chunk, Packed, Values};
+use mz_sink_core::types::{Column, ColumnType, View};
+use mz_sink_http::{HttpClient, HttpGrant, HttpOptions, HttpPolicy};
+use mz_sink_runtime::capabilities::CAPABILITIES;
+use mz_sink_sandbox::{
+    Capabilities, Engine, EngineOptions, Limit, Limits, PluginOptions, PluginSink, SinkComponent,
 };
-use mz_sink_protocol::batch::{BatchInfo, BatchRows, PullError};
-use mz_sink_protocol::chunk::{Chunk, Packed, Values};
-use mz_sink_protocol::types::{Column, ColumnType, View};
 use serde_json::json;
 
 /// One sink for each runtime, and the memory that it may have at the end, in MiB. TypeScript has
@@ -129,19 +128,22 @@ fn open(name: &str, store: &Server) -> Result<PluginSink> {
         ..EngineOptions::default()
     })?;
     // The cache has optimised code only in a full run.
-    let engine = engine.deref().clone().with_baseline_compiler();
+    let engine = engine
+        .with_capabilities(CAPABILITIES)
+        .with_baseline_compiler();
     let url = store.url();
     let http = HttpClient::new(HttpOptions {
         policy: HttpPolicy::parse(&[HttpGrant::to(&url)], &[])?,
         ..HttpOptions::default()
     });
+    let mut capabilities = Capabilities::default();
+    capabilities.insert(http?);
     let options = PluginOptions {
         limits: Limits {
             renew_above: usize::MAX,
             ..Limits::default()
         },
-        http: http?,
-        postgres: PostgresClient::deny_all(),
+        capabilities,
         sink_id: "soak".into(),
         config_json: json!({ "url": url, "store": "soak" }).to_string(),
     };

@@ -116,7 +116,7 @@ const UNOPTIMISED: [&str; 7] = [
     "mz-sink-compare",
     "mz-sink-message",
     "mz-sink-preflight",
-    "mz-sink-protocol",
+    "mz-sink-core",
     "mz-sink-replay",
     "core-purity",
     VECTORS,

@@ -3,10 +3,10 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use mz_sink_connect::ConnectSource;
+use mz_sink_core::batch::SinkError;
+use mz_sink_core::ledger::Manifest;
 use mz_sink_driver::ledger::{LedgerStore, StoreError, StoreFuture, StoredManifest, Update};
 use mz_sink_message::foreign;
-use mz_sink_protocol::batch::SinkError;
-use mz_sink_protocol::ledger::Manifest;
 use tokio_postgres::Row;
 use tokio_postgres::types::{FromSql, ToSql, Type};
 

@@ -1,9 +1,9 @@
 //! What every store of checkpoints must do.
 
+use mz_sink_core::batch::SinkError;
+use mz_sink_core::checkpoint::{Checkpoint, FORMAT, MAX_BYTES, ViewIdentity};
+use mz_sink_core::types::Envelope;
 use mz_sink_driver::CheckpointStore;
-use mz_sink_protocol::batch::SinkError;
-use mz_sink_protocol::checkpoint::{Checkpoint, FORMAT, MAX_BYTES, ViewIdentity};
-use mz_sink_protocol::types::Envelope;
 
 pub const SINK: &str = "orders";
 

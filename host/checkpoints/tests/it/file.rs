@@ -5,8 +5,8 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 
 use mz_sink_checkpoints::{Disk, FileCheckpoint, SystemDisk};
+use mz_sink_core::batch::SinkError;
 use mz_sink_driver::CheckpointStore;
-use mz_sink_protocol::batch::SinkError;
 
 use crate::contract::{self, text};
 use crate::faults::{Fault, Faulty};

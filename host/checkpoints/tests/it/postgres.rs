@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use mz_sink_checkpoints::PostgresCheckpoint;
 use mz_sink_connect::{ConnectOptions, Names};
+use mz_sink_core::batch::SinkError;
 use mz_sink_driver::CheckpointStore;
-use mz_sink_protocol::batch::SinkError;
 use pg_proxy::{Action, Cut, Proxy, Target};
 use postgres_server::database;
 

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use mz_sink_checkpoints::{DeadLetterTable, PostgresCheckpoint};
 use mz_sink_connect::{ConnectOptions, ConnectSource, Names};
+use mz_sink_core::batch::SinkError;
 use mz_sink_driver::CheckpointStore;
-use mz_sink_protocol::batch::SinkError;
 use pg_proxy::Proxy;
 use postgres_server::{Cluster, Options, database};
 

@@ -6,10 +6,10 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use clap::Args;
+use mz_sink_core::catalog::{CatalogError, Table};
+use mz_sink_core::session::SessionError;
 use mz_sink_devtools::{DevSession, Emulation, take_statement};
 use mz_sink_message::plural::counted;
-use mz_sink_protocol::catalog::{CatalogError, Table};
-use mz_sink_protocol::session::SessionError;
 use mz_sink_runtime::Failure;
 use tokio::sync::mpsc;
 

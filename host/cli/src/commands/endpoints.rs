@@ -80,7 +80,7 @@ impl Endpoints {
             );
         }
         let materialize = std::env::var("MATERIALIZE_URL").unwrap_or_default();
-        let servers = [self.to.as_deref()?, &materialize].map(mz_sink_protocol::evolution::address);
+        let servers = [self.to.as_deref()?, &materialize].map(mz_sink_core::evolution::address);
         let source = (&self.from, &self.query, &self.name);
         let flags = (
             component?.to_string(),

@@ -35,7 +35,7 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
     text += "\n# Settings in [sink]:\n";
     let schema: serde_json::Value =
         serde_json::from_str(&inspection.config_schema).unwrap_or_default();
-    if schema[mz_sink_protocol::typed::KEYWORD] == true {
+    if schema[mz_sink_core::typed::KEYWORD] == true {
         text = text.replacen("[source]\n", "[source]\ntyped_values = true\n", 1);
     }
     text.extend(

@@ -4,11 +4,11 @@ use std::path::PathBuf;
 
 use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
+use mz_sink_core::catalog::Object;
+use mz_sink_core::declared::DeclaredColumn;
+use mz_sink_core::typed::Type;
 use mz_sink_kit::ordinary_value;
 use mz_sink_project::{Form, Language, SourceColumn, SourceView};
-use mz_sink_protocol::catalog::Object;
-use mz_sink_protocol::declared::DeclaredColumn;
-use mz_sink_protocol::typed::Type;
 use mz_sink_runtime::Failure;
 use mz_sink_runtime::scaffold::SourceObject;
 

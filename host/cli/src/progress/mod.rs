@@ -9,8 +9,8 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use clap::ValueEnum;
 use indicatif::ProgressBar;
+use mz_sink_core::types::CLOSED;
 use mz_sink_driver::{Progress, Snapshot, SnapshotProgress};
-use mz_sink_protocol::types::CLOSED;
 
 use crate::output::{self, LiveLine};
 

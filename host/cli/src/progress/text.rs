@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use indicatif::{HumanBytes, HumanCount};
 use jiff::{Timestamp, ZonedDateTime};
+use mz_sink_core::types::CLOSED;
 use mz_sink_driver::{Snapshot, SnapshotProgress};
 use mz_sink_health::{Activity, stuck};
 use mz_sink_message::plural::counted;
-use mz_sink_protocol::types::CLOSED;
 
 use crate::format::duration;
 

@@ -15,8 +15,8 @@
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-use mz_sink_protocol::dead_letter::{Entry, KEY_VIOLATION};
-use mz_sink_protocol::delivery::AWAITS_RECORD;
+use mz_sink_core::dead_letter::{Entry, KEY_VIOLATION};
+use mz_sink_core::delivery::AWAITS_RECORD;
 
 use super::KeyComparison;
 use crate::Form;

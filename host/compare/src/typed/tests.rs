@@ -1,9 +1,9 @@
-use mz_sink_protocol::catalog::column_type;
-use mz_sink_protocol::chunk::Chunk;
-use mz_sink_protocol::decode::Decoder;
-use mz_sink_protocol::json::RowWriter;
-use mz_sink_protocol::typed::ValueForm;
-use mz_sink_protocol::types::{Column, Envelope, View};
+use mz_sink_core::catalog::column_type;
+use mz_sink_core::chunk::Chunk;
+use mz_sink_core::decode::Decoder;
+use mz_sink_core::json::RowWriter;
+use mz_sink_core::typed::ValueForm;
+use mz_sink_core::types::{Column, Envelope, View};
 
 use crate::Form;
 

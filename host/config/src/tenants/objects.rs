@@ -1,6 +1,6 @@
 //! Which objects of Materialize the sinks of a tenant may read.
 
-use mz_sink_protocol::catalog::{is_allowed, split_name};
+use mz_sink_core::catalog::{is_allowed, split_name};
 
 /// Whether one of the patterns allows the object. A pattern is a full name, `database.schema.object`,
 /// in which `*` stands for any part, or `*` alone for everything.

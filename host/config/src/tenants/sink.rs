@@ -230,7 +230,7 @@ impl SinkFile {
             test: Default::default(),
         };
         Ok(Config {
-            runner: mz_sink_protocol::recovery::Runner::Supervisor,
+            runner: mz_sink_core::recovery::Runner::Supervisor,
             allowed_objects: Some(tenant.objects),
             request_quotas: tenant.request_quotas,
             ..Config::new(file, path, false, env)?

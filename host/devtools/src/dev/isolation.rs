@@ -4,12 +4,12 @@ use std::path::Path;
 use std::sync::Arc;
 
 use mz_sink_config::{CheckpointStore, Config, LedgerStore};
+use mz_sink_core::batch::SinkError;
+use mz_sink_core::session::SessionError;
+use mz_sink_core::steer::Operator;
+use mz_sink_core::types::{Guarantee, View};
 use mz_sink_driver::{ReadBack as _, Sink as _, look_up};
 use mz_sink_message::Message;
-use mz_sink_protocol::batch::SinkError;
-use mz_sink_protocol::session::SessionError;
-use mz_sink_protocol::steer::Operator;
-use mz_sink_protocol::types::{Guarantee, View};
 use mz_sink_runtime::{Deployment, Failure, random_seed};
 
 use crate::hooks;

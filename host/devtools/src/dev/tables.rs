@@ -1,8 +1,8 @@
 //! Creates the declared tables in the simulated Materialize.
 
+use mz_sink_core::catalog::split_name;
+use mz_sink_core::statements::{identifier, literal};
 use mz_sink_kit::DeclaredTable;
-use mz_sink_protocol::catalog::split_name;
-use mz_sink_protocol::statements::{identifier, literal};
 use mz_sink_source::Session;
 
 /// Creates `object`, and returns the lines of the banner that describe it.

@@ -8,14 +8,14 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use mz_sink_protocol::batch::{Access, BatchInfo, BatchRows, Piece, PullError};
-use mz_sink_protocol::chunk::Chunk;
-use mz_sink_protocol::delivery::{
+use mz_sink_core::batch::{Access, BatchInfo, BatchRows, Piece, PullError};
+use mz_sink_core::chunk::Chunk;
+use mz_sink_core::delivery::{
     AWAITS_RECORD, CONFLICTS, Order, OrderBuilder, PieceSize, Rank, Rejection, Selection, Settled,
     Traffic,
 };
-use mz_sink_protocol::release::CHUNK_BYTES;
-use mz_sink_protocol::types::{Op, Timestamp};
+use mz_sink_core::release::CHUNK_BYTES;
+use mz_sink_core::types::{Op, Timestamp};
 
 use super::{BatchReader, Loaded, Part, Placed, Prepare, load};
 use crate::mutex::lock;

@@ -3,10 +3,10 @@
 
 use std::sync::Arc;
 
-use mz_sink_protocol::batch::PullError;
-use mz_sink_protocol::pairing::Pairs;
-use mz_sink_protocol::release::{CHUNK_BYTES, STREAMED, Segment};
-use mz_sink_protocol::types::View;
+use mz_sink_core::batch::PullError;
+use mz_sink_core::pairing::Pairs;
+use mz_sink_core::release::{CHUNK_BYTES, STREAMED, Segment};
+use mz_sink_core::types::View;
 
 use super::{Part, Prepare, load};
 use crate::disk::blocking;

@@ -3,10 +3,10 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use mz_sink_protocol::batch::PullError;
-use mz_sink_protocol::chunk::{Chunk, Values};
-use mz_sink_protocol::pairing::{self, Pairs};
-use mz_sink_protocol::release::{STREAMED, Segment, SegmentId};
+use mz_sink_core::batch::PullError;
+use mz_sink_core::chunk::{Chunk, Values};
+use mz_sink_core::pairing::{self, Pairs};
+use mz_sink_core::release::{STREAMED, Segment, SegmentId};
 
 use crate::disk::blocking;
 use crate::spill::Spill;

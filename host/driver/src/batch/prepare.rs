@@ -3,14 +3,14 @@
 use std::io;
 use std::sync::{Arc, Mutex};
 
-use mz_sink_protocol::batch::{PullError, SinkError};
-use mz_sink_protocol::chunk::Chunk;
-use mz_sink_protocol::dead_letter::{KEY_VIOLATION, Refused};
-use mz_sink_protocol::delivery::{BatchKey, DeliveryMode, PieceSize, Settled};
-use mz_sink_protocol::release::{STREAMED, Segment};
-use mz_sink_protocol::session::{DeadLetter, Write};
-use mz_sink_protocol::types::{Envelope, View};
-use mz_sink_protocol::{netting, pairing};
+use mz_sink_core::batch::{PullError, SinkError};
+use mz_sink_core::chunk::Chunk;
+use mz_sink_core::dead_letter::{KEY_VIOLATION, Refused};
+use mz_sink_core::delivery::{BatchKey, DeliveryMode, PieceSize, Settled};
+use mz_sink_core::release::{STREAMED, Segment};
+use mz_sink_core::session::{DeadLetter, Write};
+use mz_sink_core::types::{Envelope, View};
+use mz_sink_core::{netting, pairing};
 
 use super::{BatchReader, Part, RowRequests, load, lost};
 use crate::dead_letter::{DeadLetters, OpenLetters};

@@ -4,9 +4,9 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
-use mz_sink_protocol::batch::PullError;
-use mz_sink_protocol::chunk::Chunk;
-use mz_sink_protocol::session::{Event, StreamedRows};
+use mz_sink_core::batch::PullError;
+use mz_sink_core::chunk::Chunk;
+use mz_sink_core::session::{Event, StreamedRows};
 use tokio::sync::{mpsc, oneshot};
 
 use super::{Part, Prepare, load};

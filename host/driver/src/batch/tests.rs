@@ -4,10 +4,10 @@
 use std::io;
 use std::sync::Mutex;
 
-use mz_sink_protocol::chunk::{Value, Values};
-use mz_sink_protocol::release::Segment;
-use mz_sink_protocol::session::Write;
-use mz_sink_protocol::types::{Column, ColumnType, Envelope, Op};
+use mz_sink_core::chunk::{Value, Values};
+use mz_sink_core::release::Segment;
+use mz_sink_core::session::Write;
+use mz_sink_core::types::{Column, ColumnType, Envelope, Op};
 
 use super::*;
 use crate::dead_letter::DeadLetters;

@@ -14,9 +14,9 @@ use std::pin::pin;
 use std::task::Poll;
 use std::time::Duration;
 
-use mz_sink_protocol::batch::{BatchInfo, BatchRows, Failure, SinkError};
-use mz_sink_protocol::delivery::is_conflict;
-use mz_sink_protocol::renewal::{MAX_EXTENSION, closed, extension_of, holder_of, is_closed};
+use mz_sink_core::batch::{BatchInfo, BatchRows, Failure, SinkError};
+use mz_sink_core::delivery::is_conflict;
+use mz_sink_core::renewal::{MAX_EXTENSION, closed, extension_of, holder_of, is_closed};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 

@@ -3,7 +3,7 @@
 //! Nothing can rewrite such a checkpoint without failing the sink's write, so renewals go to the state
 //! directory. The host does not watch for a successor, because the target refuses a late commit.
 
-use mz_sink_protocol::batch::{BatchInfo, SinkError};
+use mz_sink_core::batch::{BatchInfo, SinkError};
 use tokio::time::{sleep, sleep_until};
 
 use super::{Claim, MIN_RENEWAL_INTERVAL};

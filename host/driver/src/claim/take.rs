@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use mz_sink_protocol::batch::{BatchInfo, SinkError};
-use mz_sink_protocol::checkpoint::Checkpoint;
-use mz_sink_protocol::renewal::is_ordinary_commit;
-use mz_sink_protocol::session::SessionError;
+use mz_sink_core::batch::{BatchInfo, SinkError};
+use mz_sink_core::checkpoint::Checkpoint;
+use mz_sink_core::renewal::is_ordinary_commit;
+use mz_sink_core::session::SessionError;
 use tokio::time::Instant;
 
 use crate::command::{CommandFailure, resolve};

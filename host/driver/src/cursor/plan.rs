@@ -2,16 +2,16 @@
 
 use std::time::Duration;
 
-use mz_sink_protocol::budget::{MemoryBudget, memory_of};
-use mz_sink_protocol::catalog::{self, Object, ResolvedObject};
-use mz_sink_protocol::classify::Phase;
-use mz_sink_protocol::release::Start;
-use mz_sink_protocol::scan::Scan;
-use mz_sink_protocol::session::{SessionConfig, SessionError};
-use mz_sink_protocol::slice::ranges::{RangePlanner, Ranges};
-use mz_sink_protocol::slice::{self, Relation, Size};
-use mz_sink_protocol::statements::{self, Isolation};
-use mz_sink_protocol::types::{Envelope, Frontier, Timestamp, View};
+use mz_sink_core::budget::{MemoryBudget, memory_of};
+use mz_sink_core::catalog::{self, Object, ResolvedObject};
+use mz_sink_core::classify::Phase;
+use mz_sink_core::release::Start;
+use mz_sink_core::scan::Scan;
+use mz_sink_core::session::{SessionConfig, SessionError};
+use mz_sink_core::slice::ranges::{RangePlanner, Ranges};
+use mz_sink_core::slice::{self, Relation, Size};
+use mz_sink_core::statements::{self, Isolation};
+use mz_sink_core::types::{Envelope, Frontier, Timestamp, View};
 
 use super::SnapshotCost;
 use crate::budget::BudgetShare;

@@ -1,7 +1,7 @@
 use futures::FutureExt as _;
-use mz_sink_protocol::live::{Live, LiveConfig};
-use mz_sink_protocol::scan::ProgressRow;
-use mz_sink_protocol::server_error::ServerError;
+use mz_sink_core::live::{Live, LiveConfig};
+use mz_sink_core::scan::ProgressRow;
+use mz_sink_core::server_error::ServerError;
 
 use super::*;
 

@@ -4,8 +4,8 @@ use std::fs::File;
 use std::io::{self, BufRead as _, BufReader, BufWriter, Seek as _, SeekFrom, Write as _};
 use std::path::{Path, PathBuf};
 
-use mz_sink_protocol::dead_letter::index::{self, Index};
-use mz_sink_protocol::duplicates::ResolvedViolations;
+use mz_sink_core::dead_letter::index::{self, Index};
+use mz_sink_core::duplicates::ResolvedViolations;
 
 use super::file::{self, LetterFileError};
 

@@ -11,8 +11,8 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use mz_sink_core::dead_letter::{Entry, Letters, ReadError};
 use mz_sink_message::{Message, command};
-use mz_sink_protocol::dead_letter::{Entry, Letters, ReadError};
 
 /// Why a dead-letter file cannot be used. Never contains row values.
 #[derive(Debug, thiserror::Error)]

@@ -4,9 +4,9 @@ use std::io;
 use std::sync::Mutex;
 use std::time::Duration;
 
+use mz_sink_core::dead_letter::Refused;
 use mz_sink_message::plural::counted;
 use mz_sink_message::{Message, command};
-use mz_sink_protocol::dead_letter::Refused;
 use tokio::time::Instant;
 
 use super::{DeadLetters as _, LogDeadLetters};

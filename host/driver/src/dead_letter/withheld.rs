@@ -8,8 +8,8 @@
 
 use std::io;
 
-use mz_sink_protocol::release::STREAMED;
-use mz_sink_protocol::session::Write;
+use mz_sink_core::release::STREAMED;
+use mz_sink_core::session::Write;
 
 use crate::batch::Prepare;
 use crate::disk::blocking;

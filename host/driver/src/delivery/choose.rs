@@ -1,11 +1,9 @@
 //! Chooses the rows that a sink gets, and their order.
 
-use mz_sink_protocol::batch::BatchRows as _;
-use mz_sink_protocol::delivery::{
-    Change, KeyRecord, Order, Origin, Pass, Stage, Verdict, Verdicts,
-};
-use mz_sink_protocol::ledger::{self, State, Version};
-use mz_sink_protocol::types::{Envelope, Op};
+use mz_sink_core::batch::BatchRows as _;
+use mz_sink_core::delivery::{Change, KeyRecord, Order, Origin, Pass, Stage, Verdict, Verdicts};
+use mz_sink_core::ledger::{self, State, Version};
+use mz_sink_core::types::{Envelope, Op};
 use rangemap::RangeSet;
 
 use super::{Delivery, RowOrigin};

@@ -1,8 +1,8 @@
 //! Keeps a replaced writer away from the ledger and from the target.
 
-use mz_sink_protocol::batch::SinkError;
-use mz_sink_protocol::delivery::DeliveryMode;
-use mz_sink_protocol::ledger::{LedgerBug, Plan, has_ledger_bug};
+use mz_sink_core::batch::SinkError;
+use mz_sink_core::delivery::DeliveryMode;
+use mz_sink_core::ledger::{LedgerBug, Plan, has_ledger_bug};
 
 use super::Delivery;
 use crate::ledger::{Error, Recovery, retryable};

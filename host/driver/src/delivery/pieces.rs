@@ -4,13 +4,13 @@ use std::ops::Range;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
 
-use mz_sink_protocol::batch::{BatchRows as _, Failure, Piece, PullError, SinkError};
-use mz_sink_protocol::chunk::Chunk;
-use mz_sink_protocol::delivery::{
+use mz_sink_core::batch::{BatchRows as _, Failure, Piece, PullError, SinkError};
+use mz_sink_core::chunk::Chunk;
+use mz_sink_core::delivery::{
     CONFLICTS, POSSIBLE_LEFTOVER, Pass, PieceOutcome, Refusal, Rejection, Retry, is_conflict,
 };
-use mz_sink_protocol::keys;
-use mz_sink_protocol::types::{Envelope, Op};
+use mz_sink_core::keys;
+use mz_sink_core::types::{Envelope, Op};
 
 use super::Delivery;
 use crate::batch::{BatchReader, PieceRejections, lost, select};

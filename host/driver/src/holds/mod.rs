@@ -1,5 +1,5 @@
 //! Keeps the history of views readable for all sinks that connect as one role. A *hold* is an open
-//! read transaction in Materialize. [`mz_sink_protocol::hold`] decides which holds are needed, and one
+//! read transaction in Materialize. [`mz_sink_core::hold`] decides which holds are needed, and one
 //! task keeps them open.
 
 mod task;
@@ -10,9 +10,9 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use mz_sink_protocol::hold::{HoldTarget, ResumePoint};
-use mz_sink_protocol::session::Event;
-use mz_sink_protocol::types::Timestamp;
+use mz_sink_core::hold::{HoldTarget, ResumePoint};
+use mz_sink_core::session::Event;
+use mz_sink_core::types::Timestamp;
 use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinSet;
 

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mz_sink_protocol::hold::{Assignment, Demand, Hold, HoldTarget, MAX_HOLDS};
-use mz_sink_protocol::retry::RetryPolicy;
-use mz_sink_protocol::session::Event;
-use mz_sink_protocol::statements;
+use mz_sink_core::hold::{Assignment, Demand, Hold, HoldTarget, MAX_HOLDS};
+use mz_sink_core::retry::RetryPolicy;
+use mz_sink_core::session::Event;
+use mz_sink_core::statements;
 use tokio::time::Instant;
 
 use super::transaction::Opener;

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use mz_sink_protocol::catalog;
-use mz_sink_protocol::classify::Phase;
-use mz_sink_protocol::hold::{Hold, HoldTarget};
-use mz_sink_protocol::session::SessionError;
-use mz_sink_protocol::statements::{self, Isolation};
-use mz_sink_protocol::types::Timestamp;
+use mz_sink_core::catalog;
+use mz_sink_core::classify::Phase;
+use mz_sink_core::hold::{Hold, HoldTarget};
+use mz_sink_core::session::SessionError;
+use mz_sink_core::statements::{self, Isolation};
+use mz_sink_core::types::Timestamp;
 use tokio::time::Instant;
 
 use crate::look_up::{log_in, server_error};
@@ -133,7 +133,7 @@ impl<S: Source> Opener<S> {
 }
 
 fn blames_object(error: &SessionError) -> bool {
-    use mz_sink_protocol::classify::ErrorClass::{Fatal, ObjectDropped, StreamPoisoned};
+    use mz_sink_core::classify::ErrorClass::{Fatal, ObjectDropped, StreamPoisoned};
     matches!(
         error,
         SessionError::Server {

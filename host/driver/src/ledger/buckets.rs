@@ -1,11 +1,11 @@
 //! Supports a resync that splits a view's keys into buckets, compares a checksum per bucket with
 //! Materialize, and reads only the buckets that differ.
 
-use mz_sink_protocol::ledger::{
+use mz_sink_core::ledger::{
     BucketCodec, BucketSums, Layout, Selection, Sum, SumRequest, Table, Version,
 };
-use mz_sink_protocol::spelling::Spelling;
-use mz_sink_protocol::types::Frontier;
+use mz_sink_core::spelling::Spelling;
+use mz_sink_core::types::Frontier;
 
 use super::compare::ViewRows;
 use super::scan::Scan;

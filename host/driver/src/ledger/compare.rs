@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, HashSet};
 use std::future::poll_fn;
 use std::sync::Arc;
 
-use mz_sink_protocol::batch::{Access, BatchRows};
-use mz_sink_protocol::chunk::Chunk;
-use mz_sink_protocol::dead_letter::Entry;
-use mz_sink_protocol::duplicates::DuplicateKeys;
-use mz_sink_protocol::ledger::{Fingerprints, Layout, Plan, RowCodec, Run, State, Table, Version};
-use mz_sink_protocol::release::CHUNK_BYTES;
-use mz_sink_protocol::types::{Frontier, Op, Timestamp, View};
+use mz_sink_core::batch::{Access, BatchRows};
+use mz_sink_core::chunk::Chunk;
+use mz_sink_core::dead_letter::Entry;
+use mz_sink_core::duplicates::DuplicateKeys;
+use mz_sink_core::ledger::{Fingerprints, Layout, Plan, RowCodec, Run, State, Table, Version};
+use mz_sink_core::release::CHUNK_BYTES;
+use mz_sink_core::types::{Frontier, Op, Timestamp, View};
 
 use super::Error;
 use super::letters::Letters;

@@ -4,11 +4,9 @@
 
 use std::ops::Range;
 
-use mz_sink_protocol::dead_letter::Entry;
-use mz_sink_protocol::ledger::{
-    Corrupt, Layout, RowCodec, Run, State, Table, Version, last_presence,
-};
-use mz_sink_protocol::types::{Frontier, Timestamp};
+use mz_sink_core::dead_letter::Entry;
+use mz_sink_core::ledger::{Corrupt, Layout, RowCodec, Run, State, Table, Version, last_presence};
+use mz_sink_core::types::{Frontier, Timestamp};
 
 use super::Error;
 use super::compare::ViewRows;

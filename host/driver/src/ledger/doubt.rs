@@ -8,10 +8,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use mz_sink_protocol::dead_letter::Entry;
-use mz_sink_protocol::ledger::{Layout, RowCodec, State, Version};
-use mz_sink_protocol::session::Write;
-use mz_sink_protocol::types::{Op, Timestamp, View};
+use mz_sink_core::dead_letter::Entry;
+use mz_sink_core::ledger::{Layout, RowCodec, State, Version};
+use mz_sink_core::session::Write;
+use mz_sink_core::types::{Op, Timestamp, View};
 
 use super::compare::sort_memory;
 use super::letters::key_of;

@@ -1,9 +1,9 @@
 //! Prevents a snapshot or a resync from deleting a key that has several rows in the view. Applies
 //! to views that are watched for duplicated keys.
 
-use mz_sink_protocol::duplicates::Key;
-use mz_sink_protocol::ledger::{Layout, Run, State, Version};
-use mz_sink_protocol::types::Frontier;
+use mz_sink_core::duplicates::Key;
+use mz_sink_core::ledger::{Layout, Run, State, Version};
+use mz_sink_core::types::Frontier;
 
 use super::Error;
 use super::compare::ViewRows;

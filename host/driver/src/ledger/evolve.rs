@@ -14,10 +14,10 @@
 
 use std::collections::BTreeSet;
 
-use mz_sink_protocol::checkpoint::{Checkpoint, ViewIdentity};
-use mz_sink_protocol::ledger::{Layout, Mode, Plan, State, Table, Version};
-use mz_sink_protocol::session::Write;
-use mz_sink_protocol::types::View;
+use mz_sink_core::checkpoint::{Checkpoint, ViewIdentity};
+use mz_sink_core::ledger::{Layout, Mode, Plan, State, Table, Version};
+use mz_sink_core::session::Write;
+use mz_sink_core::types::View;
 
 use super::compare::ViewRows;
 use super::scan::Scan;

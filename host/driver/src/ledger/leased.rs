@@ -6,12 +6,12 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-use mz_sink_protocol::chunk::Chunk;
-use mz_sink_protocol::delivery::PieceOutcome;
-use mz_sink_protocol::ledger::{
+use mz_sink_core::chunk::Chunk;
+use mz_sink_core::delivery::PieceOutcome;
+use mz_sink_core::ledger::{
     Layout, Manifest, Overtaken, RowCodec, Run, RunBuilder, Table, Version,
 };
-use mz_sink_protocol::types::{Op, Timestamp, View};
+use mz_sink_core::types::{Op, Timestamp, View};
 
 use super::overtaken::LateDeletes;
 use super::{Error, Ledger};

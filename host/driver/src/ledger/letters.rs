@@ -3,12 +3,12 @@
 
 use std::collections::HashMap;
 
-use mz_sink_protocol::chunk::Chunk;
-use mz_sink_protocol::dead_letter::{Entry, KEY_VIOLATION};
-use mz_sink_protocol::delivery::{AWAITS_RECORD, Letter};
-use mz_sink_protocol::ledger::{Layout, RowCodec};
-use mz_sink_protocol::session::Write;
-use mz_sink_protocol::types::{Envelope, Frontier, View};
+use mz_sink_core::chunk::Chunk;
+use mz_sink_core::dead_letter::{Entry, KEY_VIOLATION};
+use mz_sink_core::delivery::{AWAITS_RECORD, Letter};
+use mz_sink_core::ledger::{Layout, RowCodec};
+use mz_sink_core::session::Write;
+use mz_sink_core::types::{Envelope, Frontier, View};
 
 use super::{Error, Ledger, ReadDeadLetters};
 use crate::batch::Prepare;

@@ -7,10 +7,8 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use mz_sink_protocol::ledger::{
-    Corrupt, Manifest, PageReader, PageWriter, Run, RunBuilder, Version,
-};
-use mz_sink_protocol::owner::Stamp;
+use mz_sink_core::ledger::{Corrupt, Manifest, PageReader, PageWriter, Run, RunBuilder, Version};
+use mz_sink_core::owner::Stamp;
 
 use super::Error;
 use super::store::{LedgerStore, StoreError, StoredManifest, Update};

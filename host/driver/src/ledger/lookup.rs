@@ -3,10 +3,10 @@
 //! Runs have no stored index. A lookup finds a key's page by binary search over the first keys of
 //! the run's pages, and caches those keys.
 
-use mz_sink_protocol::chunk::Chunk;
-use mz_sink_protocol::delivery::KeyRecord;
-use mz_sink_protocol::ledger::{Corrupt, Entries, Manifest, Run, Version};
-use mz_sink_protocol::types::View;
+use mz_sink_core::chunk::Chunk;
+use mz_sink_core::delivery::KeyRecord;
+use mz_sink_core::ledger::{Corrupt, Entries, Manifest, Run, Version};
+use mz_sink_core::types::View;
 
 use super::log::Log;
 use super::{Error, Ledger};
@@ -127,7 +127,7 @@ impl Log {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
-    use mz_sink_protocol::ledger::State;
+    use mz_sink_core::ledger::State;
 
     use super::*;
     use crate::ledger::MemoryLedger;

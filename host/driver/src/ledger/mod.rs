@@ -1,4 +1,4 @@
-//! Stores the [ledger](mz_sink_protocol::ledger), the record of delivered rows. The module `delivery`
+//! Stores the [ledger](mz_sink_core::ledger), the record of delivered rows. The module `delivery`
 //! updates it before and after each of the sink's writes. Internal to the host; not a stable API.
 //!
 //! ```text
@@ -38,13 +38,13 @@ mod withheld;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use mz_sink_protocol::batch::{Failure, SinkError};
-use mz_sink_protocol::delivery::DeliveryMode;
-use mz_sink_protocol::ledger::{self, Corrupt, Manifest, Mode, Plan, Report, Status, Table};
-use mz_sink_protocol::owner::Stamp;
-use mz_sink_protocol::recovery::{Keyword, SinkSpec};
-use mz_sink_protocol::session::{SessionConfig, Write};
-use mz_sink_protocol::types::{Envelope, Timestamp};
+use mz_sink_core::batch::{Failure, SinkError};
+use mz_sink_core::delivery::DeliveryMode;
+use mz_sink_core::ledger::{self, Corrupt, Manifest, Mode, Plan, Report, Status, Table};
+use mz_sink_core::owner::Stamp;
+use mz_sink_core::recovery::{Keyword, SinkSpec};
+use mz_sink_core::session::{SessionConfig, Write};
+use mz_sink_core::types::{Envelope, Timestamp};
 
 pub use memory::MemoryLedger;
 pub use options::{LedgerOptions, ReadDeadLetters};

@@ -1,6 +1,6 @@
 //! The store and the limits of a run's ledger.
 
-use mz_sink_protocol::dead_letter::Entry;
+use mz_sink_core::dead_letter::Entry;
 
 use super::store::LedgerStore;
 

@@ -1,4 +1,4 @@
-//! Keeps the puts that a late delete [overtakes](mz_sink_protocol::ledger::Overtaken) in doubt, from
+//! Keeps the puts that a late delete [overtakes](mz_sink_core::ledger::Overtaken) in doubt, from
 //! before that delete is sent until they are delivered again.
 //!
 //! ```text
@@ -9,10 +9,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use mz_sink_protocol::chunk::Chunk;
-use mz_sink_protocol::delivery::{Origin, PieceOutcome, Rejection};
-use mz_sink_protocol::session::Write;
-use mz_sink_protocol::types::{Op, Timestamp, View};
+use mz_sink_core::chunk::Chunk;
+use mz_sink_core::delivery::{Origin, PieceOutcome, Rejection};
+use mz_sink_core::session::Write;
+use mz_sink_core::types::{Op, Timestamp, View};
 
 use super::leased::Marks;
 use super::{Error, Ledger};

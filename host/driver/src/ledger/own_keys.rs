@@ -3,10 +3,10 @@
 
 use std::collections::HashSet;
 
-use mz_sink_protocol::ledger::{Mode, Plan, State, Table, Version};
-use mz_sink_protocol::other_rows::has_committed_rows;
-use mz_sink_protocol::session::Write;
-use mz_sink_protocol::types::{Envelope, View};
+use mz_sink_core::ledger::{Mode, Plan, State, Table, Version};
+use mz_sink_core::other_rows::has_committed_rows;
+use mz_sink_core::session::Write;
+use mz_sink_core::types::{Envelope, View};
 
 use super::letters::{key_of, letters_of};
 use super::scan::Scan;

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use mz_sink_protocol::batch::BatchInfo;
-use mz_sink_protocol::delivery::Settled;
-use mz_sink_protocol::ledger::{Mode, Plan, Report, Run, State, Table, Version};
-use mz_sink_protocol::release::STREAMED;
-use mz_sink_protocol::session::Write;
-use mz_sink_protocol::types::{Envelope, Frontier, Timestamp};
+use mz_sink_core::batch::BatchInfo;
+use mz_sink_core::delivery::Settled;
+use mz_sink_core::ledger::{Mode, Plan, Report, Run, State, Table, Version};
+use mz_sink_core::release::STREAMED;
+use mz_sink_core::session::Write;
+use mz_sink_core::types::{Envelope, Frontier, Timestamp};
 use tracing::Instrument as _;
 
 use super::compare::sort_memory;

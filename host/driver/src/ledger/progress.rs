@@ -6,10 +6,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use mz_sink_protocol::delivery::Allowance;
-use mz_sink_protocol::ledger::{Layout, Plan, Run, RunBuilder};
-use mz_sink_protocol::session::Write;
-use mz_sink_protocol::types::Envelope;
+use mz_sink_core::delivery::Allowance;
+use mz_sink_core::ledger::{Layout, Plan, Run, RunBuilder};
+use mz_sink_core::session::Write;
+use mz_sink_core::types::Envelope;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 

@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 use std::pin::Pin;
 
-use mz_sink_protocol::batch::BatchInfo;
-use mz_sink_protocol::delivery::DeliveryMode;
-use mz_sink_protocol::ledger::{
+use mz_sink_core::batch::BatchInfo;
+use mz_sink_core::delivery::DeliveryMode;
+use mz_sink_core::ledger::{
     self, Corrupt, Layout, LedgerBug, Mode, Plan, State, Table, Version, has_ledger_bug,
 };
-use mz_sink_protocol::release::Segment;
-use mz_sink_protocol::session::Write;
-use mz_sink_protocol::types::Envelope;
+use mz_sink_core::release::Segment;
+use mz_sink_core::session::Write;
+use mz_sink_core::types::Envelope;
 
 use super::compare::ViewRows;
 use super::letters::{key_of, letters_of};

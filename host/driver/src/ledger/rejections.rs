@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::io;
 use std::sync::{Arc, Mutex};
 
-use mz_sink_protocol::chunk::Chunk;
-use mz_sink_protocol::dead_letter::{IN_RESYNC, Refused};
-use mz_sink_protocol::ledger::{Layout, RowCodec};
-use mz_sink_protocol::types::{Envelope, Timestamp, View};
+use mz_sink_core::chunk::Chunk;
+use mz_sink_core::dead_letter::{IN_RESYNC, Refused};
+use mz_sink_core::ledger::{Layout, RowCodec};
+use mz_sink_core::types::{Envelope, Timestamp, View};
 
 use super::Ledger;
 use crate::batch::Prepare;

@@ -2,9 +2,9 @@
 //! view is added again, as in a rollback, its snapshot can then delete the rows that left the view
 //! in the meantime.
 
-use mz_sink_protocol::checkpoint::Checkpoint;
-use mz_sink_protocol::ledger::{Layout, Table};
-use mz_sink_protocol::session::Write;
+use mz_sink_core::checkpoint::Checkpoint;
+use mz_sink_core::ledger::{Layout, Table};
+use mz_sink_core::session::Write;
 
 use super::Ledger;
 use super::log::Log;

@@ -1,14 +1,14 @@
 //! Prevents a resync from deleting a live row because a Materialize upgrade has changed how its key
-//! is printed (its [spelling](mz_sink_protocol::spelling)).
+//! is printed (its [spelling](mz_sink_core::spelling)).
 //!
 //! A database table or an event receiver may treat both spellings as the same key. Convergent
 //! targets derive their ids from the printed key instead, so there a resync must move the row to
 //! its new id.
 
-use mz_sink_protocol::delivery::DeliveryMode;
-use mz_sink_protocol::ledger::{KeyRespeller, Table};
-use mz_sink_protocol::spelling::Spelling;
-use mz_sink_protocol::types::Frontier;
+use mz_sink_core::delivery::DeliveryMode;
+use mz_sink_core::ledger::{KeyRespeller, Table};
+use mz_sink_core::spelling::Spelling;
+use mz_sink_core::types::Frontier;
 
 use super::compare::ViewRows;
 use super::scan::Scan;

@@ -3,10 +3,10 @@
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-use mz_sink_protocol::ledger::{
+use mz_sink_core::ledger::{
     Corrupt, PageReader, PageWriter, Run, RunBuilder, State, Table, Version, reduce,
 };
-use mz_sink_protocol::types::Frontier;
+use mz_sink_core::types::Frontier;
 
 use super::Error;
 use super::log::Log;

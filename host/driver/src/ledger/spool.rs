@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
-use mz_sink_protocol::chunk::Chunk;
-use mz_sink_protocol::release::{CHUNK_BYTES, Segment, SegmentId};
+use mz_sink_core::chunk::Chunk;
+use mz_sink_core::release::{CHUNK_BYTES, Segment, SegmentId};
 
 use super::Error;
 use crate::disk::blocking;

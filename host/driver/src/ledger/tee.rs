@@ -8,10 +8,10 @@ use std::future::poll_fn;
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 
-use mz_sink_protocol::batch::BatchRows as _;
-use mz_sink_protocol::chunk::Chunk;
-use mz_sink_protocol::ledger::{Layout, PageWriter, RowCodec, Run, RunBuilder, Table};
-use mz_sink_protocol::session::Write;
+use mz_sink_core::batch::BatchRows as _;
+use mz_sink_core::chunk::Chunk;
+use mz_sink_core::ledger::{Layout, PageWriter, RowCodec, Run, RunBuilder, Table};
+use mz_sink_core::session::Write;
 use tokio::sync::oneshot;
 
 use super::compare::sort_memory;

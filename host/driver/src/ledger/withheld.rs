@@ -1,8 +1,8 @@
 //! Finds the withheld rows that an event sink has delivered, although they have dead letters.
 
-use mz_sink_protocol::chunk::Chunk;
-use mz_sink_protocol::ledger::{Entries, Layout, RowCodec, State, reduce};
-use mz_sink_protocol::types::{CLOSED, Frontier, View};
+use mz_sink_core::chunk::Chunk;
+use mz_sink_core::ledger::{Entries, Layout, RowCodec, State, reduce};
+use mz_sink_core::types::{CLOSED, Frontier, View};
 use mz_sink_replay::events::push_change;
 
 use super::letters::letters_of;

@@ -5,14 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mz_sink_compare::verification::Verification;
+use mz_sink_core::catalog::ResolvedObject;
+use mz_sink_core::ledger::Gap;
+use mz_sink_core::release::Start;
+use mz_sink_core::session::{Notice, SessionError};
+use mz_sink_core::types::CLOSED;
 use mz_sink_health::Activity;
 use mz_sink_message::Message;
 use mz_sink_message::excerpt::MAX_MESSAGE;
-use mz_sink_protocol::catalog::ResolvedObject;
-use mz_sink_protocol::ledger::Gap;
-use mz_sink_protocol::release::Start;
-use mz_sink_protocol::session::{Notice, SessionError};
-use mz_sink_protocol::types::CLOSED;
 use tokio::time::Instant;
 
 /// How long a service may go on throttling every request after the wait that it first asked for,

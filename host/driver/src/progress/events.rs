@@ -4,11 +4,11 @@
 use std::borrow::Cow;
 use std::time::UNIX_EPOCH;
 
+use mz_sink_core::catalog::Change;
+use mz_sink_core::release::Start;
+use mz_sink_core::session::Notice;
 use mz_sink_health::Activity;
 use mz_sink_message::plural::counted;
-use mz_sink_protocol::catalog::Change;
-use mz_sink_protocol::release::Start;
-use mz_sink_protocol::session::Notice;
 
 use super::{Progress, lock};
 

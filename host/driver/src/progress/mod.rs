@@ -16,12 +16,12 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, SystemTime};
 
+use mz_sink_core::ledger::Gap;
+use mz_sink_core::session::{Notice, Outcome};
+use mz_sink_core::types::CLOSED;
 use mz_sink_health::{Activity, Observation};
 use mz_sink_message::Message;
 use mz_sink_message::excerpt::{MAX_MESSAGE, excerpt};
-use mz_sink_protocol::ledger::Gap;
-use mz_sink_protocol::session::{Notice, Outcome};
-use mz_sink_protocol::types::CLOSED;
 use tokio::time::Instant;
 
 pub use course::LastError;

@@ -69,9 +69,9 @@ fn the_committed_frontier_outlives_the_worker() {
 
 #[tokio::test(start_paused = true)]
 async fn a_throttled_load_is_stuck_only_once_it_stops_advancing() {
+    use mz_sink_core::batch::{Failure, SinkError};
+    use mz_sink_core::session::SessionError;
     use mz_sink_health::StuckReason;
-    use mz_sink_protocol::batch::{Failure, SinkError};
-    use mz_sink_protocol::session::SessionError;
 
     let (progress, hour) = (Progress::default(), Duration::from_secs(3600));
     let after = async |code: &str, wait| {

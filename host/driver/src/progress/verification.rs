@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use mz_sink_compare::verification::Verification;
+use mz_sink_core::catalog::ResolvedObject;
 use mz_sink_health::Activity;
-use mz_sink_protocol::catalog::ResolvedObject;
 use tokio::sync::{RwLockReadGuard, RwLockWriteGuard};
 
 use super::{Progress, lock};

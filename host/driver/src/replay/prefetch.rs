@@ -11,9 +11,9 @@
 //! the claim.
 
 use futures::future::join_all;
-use mz_sink_protocol::dead_letter::Entry;
-use mz_sink_protocol::session::SessionConfig;
-use mz_sink_protocol::types::Frontier;
+use mz_sink_core::dead_letter::Entry;
+use mz_sink_core::session::SessionConfig;
+use mz_sink_core::types::Frontier;
 use mz_sink_replay::Replayed;
 use mz_sink_replay::plan::by_view;
 use mz_sink_replay::read::{Committed, ReplayOptions, ViewRead};

@@ -1,8 +1,8 @@
 //! Lets a sink do the slow work of a repair or replay, such as computing embeddings, before the
 //! worker is paused. `wit/README.md` describes this under `mz:prepares-repairs`.
 
-use mz_sink_protocol::dead_letter::Entry;
-use mz_sink_protocol::types::Op;
+use mz_sink_core::dead_letter::Entry;
+use mz_sink_core::types::Op;
 use mz_sink_replay::Writes;
 use tokio::sync::Mutex;
 

@@ -1,11 +1,11 @@
 //! Executes the reads that determine the rows of a replay.
 
-use mz_sink_protocol::classify::ErrorClass;
-use mz_sink_protocol::dead_letter::Entry;
-use mz_sink_protocol::decode::Fields;
-use mz_sink_protocol::scan::Scan;
-use mz_sink_protocol::session::SessionError;
-use mz_sink_protocol::types::Timestamp;
+use mz_sink_core::classify::ErrorClass;
+use mz_sink_core::dead_letter::Entry;
+use mz_sink_core::decode::Fields;
+use mz_sink_core::scan::Scan;
+use mz_sink_core::session::SessionError;
+use mz_sink_core::types::Timestamp;
 use mz_sink_replay::Replayed;
 use mz_sink_replay::plan::plan;
 use mz_sink_replay::read::{Step, ViewRead};

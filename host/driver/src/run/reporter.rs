@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use mz_sink_protocol::recovery::{Cause, Recovery, SinkSpec};
-use mz_sink_protocol::session::{Notice, Session};
+use mz_sink_core::recovery::{Cause, Recovery, SinkSpec};
+use mz_sink_core::session::{Notice, Session};
 use tokio::time::Instant;
 
 use crate::progress::Progress;

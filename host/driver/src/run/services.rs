@@ -3,9 +3,9 @@
 
 use std::sync::Arc;
 
-use mz_sink_protocol::catalog::ResolvedObject;
-use mz_sink_protocol::recovery::{Keyword, SinkSpec};
-use mz_sink_protocol::session::context::{PriorRun, RunContext};
+use mz_sink_core::catalog::ResolvedObject;
+use mz_sink_core::recovery::{Keyword, SinkSpec};
+use mz_sink_core::session::context::{PriorRun, RunContext};
 
 use crate::budget::BudgetShare;
 use crate::dead_letter::OpenLetters;

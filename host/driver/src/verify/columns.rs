@@ -4,7 +4,7 @@
 use std::io;
 
 use mz_sink_compare::Row;
-use mz_sink_protocol::types::View;
+use mz_sink_core::types::View;
 
 use super::parts::Parts;
 

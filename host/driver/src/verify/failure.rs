@@ -3,10 +3,10 @@
 use std::io;
 
 use mz_sink_compare::PageError;
+use mz_sink_core::release::StreamError;
+use mz_sink_core::session::SessionError;
+use mz_sink_core::types::Frontier;
 use mz_sink_message::{Message, setting};
-use mz_sink_protocol::release::StreamError;
-use mz_sink_protocol::session::SessionError;
-use mz_sink_protocol::types::Frontier;
 
 /// Why a target could not be compared with its views. Never contains row values.
 #[derive(Debug, thiserror::Error)]

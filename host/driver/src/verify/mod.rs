@@ -22,11 +22,11 @@ use std::time::Duration;
 
 use mz_sink_compare::verification::MAX_REPAIRS;
 use mz_sink_compare::{Counts, Difference, Form, PageError, Rejections};
-use mz_sink_protocol::checkpoint::Checkpoint;
-use mz_sink_protocol::dead_letter::Entry;
-use mz_sink_protocol::session::{SessionConfig, SessionError};
-use mz_sink_protocol::typed::ValueForm;
-use mz_sink_protocol::types::{Envelope, Frontier, View};
+use mz_sink_core::checkpoint::Checkpoint;
+use mz_sink_core::dead_letter::Entry;
+use mz_sink_core::session::{SessionConfig, SessionError};
+use mz_sink_core::typed::ValueForm;
+use mz_sink_core::types::{Envelope, Frontier, View};
 use tokio::sync::watch;
 
 use crate::budget::BudgetShare;

@@ -6,9 +6,9 @@ use std::hash::BuildHasher;
 
 use foldhash::quality::RandomState;
 use mz_sink_compare::Form;
-use mz_sink_protocol::dead_letter::Entry;
-use mz_sink_protocol::session::SessionConfig;
-use mz_sink_protocol::typed::ValueForm;
+use mz_sink_core::dead_letter::Entry;
+use mz_sink_core::session::SessionConfig;
+use mz_sink_core::typed::ValueForm;
 
 use super::VerifyFailure;
 use super::target::for_each_page;

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use foldhash::quality::{FixedState, RandomState};
 use mz_sink_compare::{Change, Comparison, Counts, Difference, Rejections, Row};
-use mz_sink_protocol::types::{Frontier, Timestamp};
+use mz_sink_core::types::{Frontier, Timestamp};
 use tempfile::SpooledTempFile;
 
 use super::record::{self, Kind, Record};
@@ -380,7 +380,7 @@ fn finished(part: BufWriter<PartFile>) -> io::Result<PartFile> {
 #[cfg(test)]
 mod tests {
     use mz_sink_compare::Form;
-    use mz_sink_protocol::types::{Envelope, View};
+    use mz_sink_core::types::{Envelope, View};
 
     use super::*;
 

@@ -3,7 +3,7 @@
 use std::io::{self, Read, Write};
 
 use mz_sink_compare::{Change, Row};
-use mz_sink_protocol::types::Timestamp;
+use mz_sink_core::types::Timestamp;
 
 const READ_BYTES: u64 = 64 << 10;
 

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use mz_sink_protocol::batch::SinkError;
-use mz_sink_protocol::retry::RetryPolicy;
+use mz_sink_core::batch::SinkError;
+use mz_sink_core::retry::RetryPolicy;
 
 const POLICY: RetryPolicy = RetryPolicy {
     attempts: 5,
@@ -42,7 +42,7 @@ impl PageRetries {
 
 #[cfg(test)]
 mod tests {
-    use mz_sink_protocol::batch::Failure;
+    use mz_sink_core::batch::Failure;
 
     use super::*;
 

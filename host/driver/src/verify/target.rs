@@ -7,7 +7,7 @@ use std::collections::HashSet;
 use std::sync::atomic::Ordering::Relaxed;
 
 use mz_sink_compare::{Form, PageError};
-use mz_sink_protocol::session::SessionError;
+use mz_sink_core::session::SessionError;
 
 use super::columns::ListedColumns;
 use super::parts::Parts;

@@ -3,14 +3,14 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use mz_sink_compare::{Change, Form, Row};
-use mz_sink_protocol::catalog::{self, ResolvedObject, Table};
-use mz_sink_protocol::chunk::Chunk;
-use mz_sink_protocol::classify::ErrorClass;
-use mz_sink_protocol::decode::{Decoded, Decoder, Fields};
-use mz_sink_protocol::release::{Start, StreamError, resume_as_of};
-use mz_sink_protocol::session::SessionError;
-use mz_sink_protocol::statements;
-use mz_sink_protocol::types::{CLOSED, Envelope, Frontier, Op, Timestamp, View};
+use mz_sink_core::catalog::{self, ResolvedObject, Table};
+use mz_sink_core::chunk::Chunk;
+use mz_sink_core::classify::ErrorClass;
+use mz_sink_core::decode::{Decoded, Decoder, Fields};
+use mz_sink_core::release::{Start, StreamError, resume_as_of};
+use mz_sink_core::session::SessionError;
+use mz_sink_core::statements;
+use mz_sink_core::types::{CLOSED, Envelope, Frontier, Op, Timestamp, View};
 use tokio::sync::watch;
 
 use super::parts::Parts;

@@ -2,10 +2,10 @@
 
 use std::sync::{Arc, Mutex};
 
+use mz_sink_core::batch::{BatchInfo, BatchRows, PullError, SinkError};
+use mz_sink_core::chunk::Chunk;
+use mz_sink_core::types::View;
 use mz_sink_driver::{CheckpointStore, Checkpointed, Keeper, Sink};
-use mz_sink_protocol::batch::{BatchInfo, BatchRows, PullError, SinkError};
-use mz_sink_protocol::chunk::Chunk;
-use mz_sink_protocol::types::View;
 
 /// An ordered log of the calls to the sink and the store.
 #[derive(Clone, Default)]

@@ -5,11 +5,11 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Condvar, Mutex};
 use std::time::{Duration, Instant};
 
+use mz_sink_core::chunk::Chunk;
+use mz_sink_core::dead_letter::Refused;
+use mz_sink_core::release::SegmentId;
+use mz_sink_core::session::{Outcome, SessionError};
 use mz_sink_driver::{DeadLetters, Progress, SpillFiles, SpillStore, SpillTotal};
-use mz_sink_protocol::chunk::Chunk;
-use mz_sink_protocol::dead_letter::Refused;
-use mz_sink_protocol::release::SegmentId;
-use mz_sink_protocol::session::{Outcome, SessionError};
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinHandle;
 

@@ -3,10 +3,10 @@
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use mz_sink_core::batch::{BatchInfo, BatchRows, Failure, PullError, SinkError};
+use mz_sink_core::chunk::Chunk;
+use mz_sink_core::types::View;
 use mz_sink_driver::{CheckpointStore, Checkpointed, Keeper, LeaseTerms, Sink};
-use mz_sink_protocol::batch::{BatchInfo, BatchRows, Failure, PullError, SinkError};
-use mz_sink_protocol::chunk::Chunk;
-use mz_sink_protocol::types::View;
 use tokio::time::{Instant, sleep};
 
 /// How long a request may be delayed, according to the manual.
@@ -340,7 +340,7 @@ async fn a_successor_waits_unless_every_earlier_worker_stopped_cleanly() {
             }
         }
         let stored = world.state().checkpoint.clone().unwrap();
-        let parsed = mz_sink_protocol::checkpoint::Checkpoint::parse(&stored, "s").unwrap();
+        let parsed = mz_sink_core::checkpoint::Checkpoint::parse(&stored, "s").unwrap();
         assert!(parsed.check_environment(Some("other")).is_err(), "{end}");
         let mut new = world.start(3).await;
         let started = Instant::now();

@@ -1,7 +1,7 @@
 //! Tests the run loop in paused time.
 
-use mz_sink_protocol::batch::SinkError;
-use mz_sink_protocol::session::{Outcome, SessionError};
+use mz_sink_core::batch::SinkError;
+use mz_sink_core::session::{Outcome, SessionError};
 
 use crate::support::*;
 

@@ -4,18 +4,18 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use mz_sink_core::batch::{BatchRows, Failure, SinkError};
+use mz_sink_core::catalog::Table;
+use mz_sink_core::chunk::Value;
+use mz_sink_core::decode::Fields;
+use mz_sink_core::retry::RetryPolicy;
+use mz_sink_core::server_error::{ErrorKind, ServerError};
+use mz_sink_core::session::{Outcome, SessionConfig, ViewConfig};
+use mz_sink_core::types::{Envelope, Op, View};
 use mz_sink_driver::{
     BlockEnd, DeadLetters, LogDeadLetters, Options, Progress, RowBlock, Sink, Source, SpillFiles,
     SpillStore, run,
 };
-use mz_sink_protocol::batch::{BatchRows, Failure, SinkError};
-use mz_sink_protocol::catalog::Table;
-use mz_sink_protocol::chunk::Value;
-use mz_sink_protocol::decode::Fields;
-use mz_sink_protocol::retry::RetryPolicy;
-use mz_sink_protocol::server_error::{ErrorKind, ServerError};
-use mz_sink_protocol::session::{Outcome, SessionConfig, ViewConfig};
-use mz_sink_protocol::types::{Envelope, Op, View};
 use tokio::sync::{Notify, watch};
 
 pub type TextRow = Vec<Option<String>>;

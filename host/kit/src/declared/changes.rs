@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::hash::Hash;
 
-use mz_sink_protocol::typed::Type;
+use mz_sink_core::typed::Type;
 
 use super::DeclaredTable;
 use crate::materialize::{Change, Column, Key, Row};

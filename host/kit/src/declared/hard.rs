@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use mz_sink_protocol::typed::Type;
+use mz_sink_core::typed::Type;
 
 use super::{Adapted, DeclaredTable, TOO_FEW_KEYS, values};
 use crate::materialize::{Column, Op};

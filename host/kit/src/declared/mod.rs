@@ -15,8 +15,8 @@ mod values;
 
 use std::collections::BTreeMap;
 
-use mz_sink_protocol::declared::{DeclaredColumn, DeclaredView};
-use mz_sink_protocol::typed::Type;
+use mz_sink_core::declared::{DeclaredColumn, DeclaredView};
+use mz_sink_core::typed::Type;
 
 use crate::error::Unusable;
 use crate::materialize::Column;

@@ -1,4 +1,4 @@
-use mz_sink_protocol::declared::Declaration;
+use mz_sink_core::declared::Declaration;
 
 use super::*;
 use crate::scenario::Step;

@@ -3,7 +3,7 @@
 //! Events are recognized by [words](crate::words) that only one row has. An ordinary text or key has
 //! such a word. A hard text has none, because several columns share it, and a sink may omit some.
 
-use mz_sink_protocol::typed::Type;
+use mz_sink_core::typed::Type;
 use serde_json::json;
 
 pub(super) const TEXTS: &[&str] = &[

@@ -3,8 +3,8 @@
 use materialize_model::catalog::{CLUSTER, Catalog, Entry, Values, row};
 use materialize_model::errors::server_error;
 use materialize_model::statement::{identifiers, object_id};
-use mz_sink_protocol::catalog::Table;
-use mz_sink_protocol::server_error::ServerError;
+use mz_sink_core::catalog::Table;
+use mz_sink_core::server_error::ServerError;
 
 use super::State;
 

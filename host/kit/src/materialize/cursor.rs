@@ -3,7 +3,7 @@
 use materialize_model::cursor::{Block, Cursor, TextRow};
 use materialize_model::errors::{history_lost, server_error};
 use materialize_model::statement::Subscribe;
-use mz_sink_protocol::server_error::ServerError;
+use mz_sink_core::server_error::ServerError;
 
 use super::{Row, State, summed};
 

@@ -5,9 +5,9 @@ use std::time::Duration;
 use materialize_model::cursor::{Block, Cursor};
 use materialize_model::errors::connection_lost;
 use materialize_model::statement::{Subscribe, fetch_timeout};
+use mz_sink_core::catalog::Table;
+use mz_sink_core::server_error::ServerError;
 use mz_sink_driver::{BlockEnd, Source};
-use mz_sink_protocol::catalog::Table;
-use mz_sink_protocol::server_error::ServerError;
 use tokio::sync::watch;
 use tokio::time::Instant;
 

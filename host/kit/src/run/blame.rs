@@ -1,7 +1,7 @@
 //! Finds out whether the sink is to blame for what has ended a run.
 
-use mz_sink_protocol::batch::Failure;
-use mz_sink_protocol::session::{FailedCall, SessionError};
+use mz_sink_core::batch::Failure;
+use mz_sink_core::session::{FailedCall, SessionError};
 use mz_sink_sandbox::Hazard;
 
 use super::{Problem, Run, Target};

@@ -1,8 +1,8 @@
 //! Removes what a run has put into a real target.
 
+use mz_sink_core::steer::Operator;
+use mz_sink_core::types::Guarantee;
 use mz_sink_driver::{Retire as _, Sink as _};
-use mz_sink_protocol::steer::Operator;
-use mz_sink_protocol::types::Guarantee;
 
 use super::Run;
 use crate::finding::Leftover;

@@ -3,12 +3,12 @@
 
 use std::sync::Arc;
 
+use mz_sink_core::batch::{BatchInfo, BatchRows, PullError, SinkError};
+use mz_sink_core::checkpoint::Checkpoint;
+use mz_sink_core::chunk::Chunk;
+use mz_sink_core::session::SessionError;
+use mz_sink_core::types::Guarantee;
 use mz_sink_driver::Sink as _;
-use mz_sink_protocol::batch::{BatchInfo, BatchRows, PullError, SinkError};
-use mz_sink_protocol::checkpoint::Checkpoint;
-use mz_sink_protocol::chunk::Chunk;
-use mz_sink_protocol::session::SessionError;
-use mz_sink_protocol::types::Guarantee;
 
 use super::{Problem, Run, Target};
 use crate::rules::{COMPARE, COMPARE_ALL, READ_AGAIN, Rule};

@@ -1,14 +1,14 @@
 //! Checks the target, as `verify` does.
 
 use mz_sink_compare::{Difference, Fault, Form, Rejections};
+use mz_sink_core::batch::SinkError;
+use mz_sink_core::dead_letter::Entry;
+use mz_sink_core::declared::UNEXPECTED_NULL;
+use mz_sink_core::session::SessionError;
+use mz_sink_core::types::{Guarantee, View};
 use mz_sink_driver::{
     ReadBack as _, Sink as _, Verified, VerifyFailure, VerifyLimits, VerifyOptions, VerifyProgress,
 };
-use mz_sink_protocol::batch::SinkError;
-use mz_sink_protocol::dead_letter::Entry;
-use mz_sink_protocol::declared::UNEXPECTED_NULL;
-use mz_sink_protocol::session::SessionError;
-use mz_sink_protocol::types::{Guarantee, View};
 use mz_sink_sandbox::Hazard;
 
 use super::{Problem, Run, Target, When};
@@ -388,7 +388,7 @@ fn line(view: &str, form: &Form, difference: &Difference) -> String {
 
 #[cfg(test)]
 mod tests {
-    use mz_sink_protocol::types::{Column, ColumnType, Envelope};
+    use mz_sink_core::types::{Column, ColumnType, Envelope};
 
     use super::*;
 

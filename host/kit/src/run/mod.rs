@@ -14,17 +14,17 @@ mod worker;
 use std::sync::Arc;
 use std::time::Duration;
 
+use mz_sink_core::catalog::{IdentityPolicy, ObjectRef};
+use mz_sink_core::evolution::OnSchemaChange;
+use mz_sink_core::other_rows::OtherRows;
+use mz_sink_core::recovery::{Keyword, Resync, Settings, SinkSpec};
+use mz_sink_core::retry::RetryPolicy;
+use mz_sink_core::session::{OnHistoryLoss, Outcome, SessionConfig, ViewConfig};
+use mz_sink_core::statements::identifier;
+use mz_sink_core::types::Guarantee;
 use mz_sink_driver::ledger::MemoryLedger;
 use mz_sink_driver::{Checkpointed, Keeper, LeaseTerms};
 use mz_sink_message::plural::counted;
-use mz_sink_protocol::catalog::{IdentityPolicy, ObjectRef};
-use mz_sink_protocol::evolution::OnSchemaChange;
-use mz_sink_protocol::other_rows::OtherRows;
-use mz_sink_protocol::recovery::{Keyword, Resync, Settings, SinkSpec};
-use mz_sink_protocol::retry::RetryPolicy;
-use mz_sink_protocol::session::{OnHistoryLoss, Outcome, SessionConfig, ViewConfig};
-use mz_sink_protocol::statements::identifier;
-use mz_sink_protocol::types::Guarantee;
 
 use crate::activity::LONGEST_CALL;
 use crate::events::Sent;

@@ -3,8 +3,8 @@
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
-use mz_sink_protocol::session::{FailedCall, SessionError};
-use mz_sink_protocol::types::Guarantee;
+use mz_sink_core::session::{FailedCall, SessionError};
+use mz_sink_core::types::Guarantee;
 use mz_sink_sandbox::Hazard;
 
 use super::Run;

@@ -5,8 +5,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use mz_sink_core::session::SessionError;
 use mz_sink_driver::{ReadBack as _, Sink as _};
-use mz_sink_protocol::session::SessionError;
 use serde_json::{Map, Value, json};
 
 use super::{Problem, Run, Target};

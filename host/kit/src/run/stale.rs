@@ -1,6 +1,6 @@
 //! Workers that freeze while others take over, and then resume.
 
-use mz_sink_protocol::session::Outcome;
+use mz_sink_core::session::Outcome;
 use tokio::sync::oneshot;
 
 use super::worker::{News, Worker};

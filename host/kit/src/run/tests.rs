@@ -2,9 +2,9 @@
 
 use std::sync::Mutex;
 
+use mz_sink_core::batch::{BatchRows, SinkError};
+use mz_sink_core::types::{Envelope, View};
 use mz_sink_driver::{Page, ReadBack, Retire, Sink};
-use mz_sink_protocol::batch::{BatchRows, SinkError};
-use mz_sink_protocol::types::{Envelope, View};
 use mz_sink_sandbox::interpose::Interposer;
 use tokio::time::sleep;
 

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
+use mz_sink_core::catalog::CatalogError;
+use mz_sink_core::session::{Notice, Outcome, SessionError};
 use mz_sink_driver::ledger::LedgerOptions;
 use mz_sink_driver::{Options, Services, Sink};
-use mz_sink_protocol::catalog::CatalogError;
-use mz_sink_protocol::session::{Notice, Outcome, SessionError};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 

@@ -1,9 +1,9 @@
 //! Checks the types and values of a scenario, so that the sink is not blamed for them.
 
-use mz_sink_protocol::catalog::column_type;
-use mz_sink_protocol::chunk::ColumnData;
-use mz_sink_protocol::text;
-use mz_sink_protocol::types::ColumnType;
+use mz_sink_core::catalog::column_type;
+use mz_sink_core::chunk::ColumnData;
+use mz_sink_core::text;
+use mz_sink_core::types::ColumnType;
 
 use super::ViewSpec;
 use crate::materialize::{Column, Row};

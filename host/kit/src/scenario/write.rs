@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use mz_sink_protocol::statements::identifier;
+use mz_sink_core::statements::identifier;
 
 use super::{Scenario, Step, ViewSpec};
 use crate::materialize::{Change, Column, Op};

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex};
 
-use mz_sink_protocol::batch::SinkError;
+use mz_sink_core::batch::SinkError;
 use tokio::time::Instant;
 
 use super::requests::{Hazard, OpenRequest, Requests};

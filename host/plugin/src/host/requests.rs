@@ -17,7 +17,7 @@
 
 use std::sync::{Arc, Mutex};
 
-use mz_sink_protocol::batch::{Failure, SinkError};
+use mz_sink_core::batch::{Failure, SinkError};
 
 use super::Responses;
 use crate::mutex::lock;

@@ -4,7 +4,7 @@
 
 use std::sync::{Arc, Mutex};
 
-use mz_sink_protocol::batch::Failure;
+use mz_sink_core::batch::Failure;
 
 use super::copied_passages::quote_responses;
 use crate::mutex::lock;

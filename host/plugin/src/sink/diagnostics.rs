@@ -1,7 +1,7 @@
 //! Calls the optional export `diagnostics`, for `check` and for the runs of a sink that allows it.
 
+use mz_sink_core::batch::SinkError;
 use mz_sink_message::Message;
-use mz_sink_protocol::batch::SinkError;
 
 use super::PluginSink;
 use crate::bindings::materialize::sink::log::Level;

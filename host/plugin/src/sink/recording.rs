@@ -1,6 +1,6 @@
 //! Reports the outcome of each call to the sink's recorder.
 
-use mz_sink_protocol::batch::SinkError;
+use mz_sink_core::batch::SinkError;
 
 use super::{PluginSink, stopped};
 use crate::bindings::materialize::sink::types;

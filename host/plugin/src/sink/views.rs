@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use mz_sink_protocol::batch::SinkError;
-use mz_sink_protocol::declared::Declaration;
-use mz_sink_protocol::json::RowWriter;
-use mz_sink_protocol::pairing;
-use mz_sink_protocol::types::{Envelope, View};
+use mz_sink_core::batch::SinkError;
+use mz_sink_core::declared::Declaration;
+use mz_sink_core::json::RowWriter;
+use mz_sink_core::pairing;
+use mz_sink_core::types::{Envelope, View};
 
 use super::PluginSink;
 use crate::convert::host_failure;

@@ -5,9 +5,9 @@
 
 use std::sync::Arc;
 
-use mz_sink_protocol::chunk::Chunk;
-use mz_sink_protocol::declared::Declaration;
-use mz_sink_protocol::types::{Envelope, Op, View};
+use mz_sink_core::chunk::Chunk;
+use mz_sink_core::declared::Declaration;
+use mz_sink_core::types::{Envelope, Op, View};
 
 /// A column that the view allows to be NULL, and the sink does not.
 struct RequiredColumn {

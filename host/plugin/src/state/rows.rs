@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use mz_sink_protocol::batch::{Access, BatchRows, PullError};
-use mz_sink_protocol::checkpoint::Checkpoint;
-use mz_sink_protocol::chunk::Chunk;
-use mz_sink_protocol::declared::UNEXPECTED_NULL;
-use mz_sink_protocol::delivery::AWAITS_RECORD;
-use mz_sink_protocol::json::RowWriter;
+use mz_sink_core::batch::{Access, BatchRows, PullError};
+use mz_sink_core::checkpoint::Checkpoint;
+use mz_sink_core::chunk::Chunk;
+use mz_sink_core::declared::UNEXPECTED_NULL;
+use mz_sink_core::delivery::AWAITS_RECORD;
+use mz_sink_core::json::RowWriter;
 use sha2::{Digest, Sha256};
 use wasmtime::component::Resource;
 

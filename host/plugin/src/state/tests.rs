@@ -4,9 +4,9 @@ mod any_calls;
 
 use std::sync::Mutex;
 
-use mz_sink_protocol::batch::{BatchInfo, BatchRows, PullError};
-use mz_sink_protocol::chunk::{Chunk, Values};
-use mz_sink_protocol::types::{Column, ColumnType, View};
+use mz_sink_core::batch::{BatchInfo, BatchRows, PullError};
+use mz_sink_core::chunk::{Chunk, Values};
+use mz_sink_core::types::{Column, ColumnType, View};
 use wasmtime::component::Resource;
 
 use super::*;
@@ -42,7 +42,7 @@ impl BatchRows for Parts {
         self.next = 0;
     }
 
-    fn piece(&self) -> Option<mz_sink_protocol::batch::Piece> {
+    fn piece(&self) -> Option<mz_sink_core::batch::Piece> {
         let refused = self.refused.lock().expect("the rows");
         let count = |wanted| {
             refused
@@ -50,7 +50,7 @@ impl BatchRows for Parts {
                 .filter(|(_, message)| message == wanted)
                 .count()
         };
-        Some(mz_sink_protocol::batch::Piece {
+        Some(mz_sink_core::batch::Piece {
             rejections: count("earlier piece") as u64,
             is_retry: count("retry") > 0,
         })
@@ -150,7 +150,7 @@ fn the_first_json_pull_keeps_to_what_was_asked_for_although_names_outweigh_value
 
 #[test]
 fn text_that_is_not_utf_8_is_a_limit_since_trying_again_cannot_help() {
-    let mut texts = mz_sink_protocol::chunk::Packed::default();
+    let mut texts = mz_sink_core::chunk::Packed::default();
     texts.push(b"\xff");
     let names = ["name".to_owned()];
     let (mut state, handle) = lent(&names, ColumnType::Text, Values::Texts(texts), 1);
@@ -328,7 +328,7 @@ fn a_retried_row_and_a_key_that_is_waiting_already_do_not_count() {
     ] {
         let earlier = Arc::new(Mutex::new(vec![(1, message.to_owned())]));
         let handle = batch(lend(&mut state, two_rows(), earlier));
-        let category = mz_sink_protocol::delivery::AWAITS_RECORD.into();
+        let category = mz_sink_core::delivery::AWAITS_RECORD.into();
         let rejected = changes::HostBatch::reject(&mut state, handle, 0, category, message.into());
         assert_eq!(ready(rejected).is_ok(), is_allowed, "{message}");
     }
@@ -402,7 +402,7 @@ fn rows_for_which_there_is_no_memory_can_be_pulled_later() {
 #[test]
 fn rows_that_were_read_and_not_handed_over_are_not_passed_by() {
     let names = ["name".to_owned()];
-    let mut texts = mz_sink_protocol::chunk::Packed::default();
+    let mut texts = mz_sink_core::chunk::Packed::default();
     texts.push(&[b'x'; 2000]);
     texts.push(b"short");
     let (mut state, handle) = lent(&names, ColumnType::Text, Values::Texts(texts), 2);

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use mz_sink_protocol::batch::SinkError;
+use mz_sink_core::batch::SinkError;
 use mz_sink_sandbox::{EngineOptions, Limits, SinkComponent};
 
 use crate::support::{Guest, Rows, new_engine, view};

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::support::{Guest, OK, Rows, view};
-use mz_sink_protocol::batch::{Failure, SinkError};
+use mz_sink_core::batch::{Failure, SinkError};
 use mz_sink_sandbox::{Counts, Limit, Limits, PluginSink};
 use mz_sink_scheduler::{FairSemaphore, Quota};
 

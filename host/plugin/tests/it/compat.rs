@@ -2,8 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
-use mz_sink_protocol::batch::SinkError;
-use mz_sink_protocol::types::Guarantee;
+use mz_sink_core::batch::SinkError;
+use mz_sink_core::types::Guarantee;
 use mz_sink_sandbox::SinkComponent;
 use sha2::{Digest, Sha256};
 

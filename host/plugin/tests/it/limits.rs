@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::support::{Guest, Rows, view};
-use mz_sink_protocol::batch::SinkError;
+use mz_sink_core::batch::SinkError;
 use mz_sink_sandbox::{Limit, Limits};
 
 /// What comes of a write with a short idle time; panics when the guest is not stopped.

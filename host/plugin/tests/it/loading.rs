@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use crate::support::{Guest, default_engine, new_engine, save};
-use mz_sink_protocol::types::{Envelope, Guarantee};
+use mz_sink_core::types::{Envelope, Guarantee};
 use mz_sink_sandbox::{Engine, EngineOptions, LoadError, SinkComponent};
 
 fn engine() -> Engine {

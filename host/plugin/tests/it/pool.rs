@@ -1,6 +1,6 @@
 //! Instances in places that are reserved for a whole process.
 
-use mz_sink_protocol::batch::SinkError;
+use mz_sink_core::batch::SinkError;
 use mz_sink_sandbox::{Engine, EngineOptions, Limits, LoadError, SinkComponent};
 
 use crate::support::{Guest, Rows, new_engine, view};

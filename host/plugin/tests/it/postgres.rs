@@ -7,9 +7,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use mz_sink_connect::{ConnectOptions, Names};
+use mz_sink_core::batch::SinkError;
 use mz_sink_http::HttpClient;
 use mz_sink_postgres::{PostgresClient, PostgresOptions, PostgresTarget};
-use mz_sink_protocol::batch::SinkError;
 use mz_sink_sandbox::{Limits, PluginOptions, PluginSink, SinkComponent};
 use postgres_server::{Cluster, Options, PASSWORD, PgBouncer, PoolMode, database};
 use serde_json::{Value, json};

@@ -4,9 +4,9 @@ use std::path::Path;
 use std::sync::{Arc, LazyLock, Mutex};
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use mz_sink_core::batch::{Failure, SinkError};
 use mz_sink_http::{HttpClient, HttpGrant, HttpOptions, HttpPolicy};
 use mz_sink_postgres::PostgresClient;
-use mz_sink_protocol::batch::{Failure, SinkError};
 use mz_sink_sandbox::interpose::{Call, CallOutcome, FaultAction, Interposer, Pause};
 use mz_sink_sandbox::{Limits, PluginOptions, PluginSink, SinkComponent};
 use serde_json::{Value, json};

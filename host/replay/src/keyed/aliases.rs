@@ -1,13 +1,13 @@
 //! Matches a dead letter to its row in the view when the current version of Materialize [prints the
-//! key differently](mz_sink_protocol::spelling).
+//! key differently](mz_sink_core::spelling).
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use mz_sink_protocol::dead_letter::Entry;
-use mz_sink_protocol::duplicates::Key;
-use mz_sink_protocol::keys;
-use mz_sink_protocol::spelling::Spelling;
-use mz_sink_protocol::types::{Envelope, View};
+use mz_sink_core::dead_letter::Entry;
+use mz_sink_core::duplicates::Key;
+use mz_sink_core::keys;
+use mz_sink_core::spelling::Spelling;
+use mz_sink_core::types::{Envelope, View};
 
 use super::ViewReplay;
 use super::kept::{self, WRONG};

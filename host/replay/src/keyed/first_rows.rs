@@ -3,11 +3,11 @@
 
 use std::collections::BTreeMap;
 
-use mz_sink_protocol::chunk::{Chunk, Value};
-use mz_sink_protocol::decode::{Decoded, Decoder, Fields};
-use mz_sink_protocol::release::StreamError;
-use mz_sink_protocol::types::{Envelope, Timestamp, View};
-use mz_sink_protocol::{keys, text};
+use mz_sink_core::chunk::{Chunk, Value};
+use mz_sink_core::decode::{Decoded, Decoder, Fields};
+use mz_sink_core::release::StreamError;
+use mz_sink_core::types::{Envelope, Timestamp, View};
+use mz_sink_core::{keys, text};
 
 use super::{ReplayError, Stays, ViewReplay, kept};
 

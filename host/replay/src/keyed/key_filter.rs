@@ -1,10 +1,10 @@
 //! Filters the subscription of a small replay, so that it reads only the rows of the replayed keys.
 
-use mz_sink_protocol::duplicates::is_exact;
-use mz_sink_protocol::release::resume_as_of;
-use mz_sink_protocol::slice::Relation;
-use mz_sink_protocol::statements;
-use mz_sink_protocol::types::Frontier;
+use mz_sink_core::duplicates::is_exact;
+use mz_sink_core::release::resume_as_of;
+use mz_sink_core::slice::Relation;
+use mz_sink_core::statements;
+use mz_sink_core::types::Frontier;
 
 use super::{ViewReplay, kept};
 

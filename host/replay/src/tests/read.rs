@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use mz_sink_protocol::catalog::{Frontiers, Object, ResolvedObject};
-use mz_sink_protocol::session::SessionConfig;
-use mz_sink_protocol::types::{CLOSED, Guarantee};
+use mz_sink_core::catalog::{Frontiers, Object, ResolvedObject};
+use mz_sink_core::session::SessionConfig;
+use mz_sink_core::types::{CLOSED, Guarantee};
 
 use super::rows::{Row, difference, violation};
 use super::*;

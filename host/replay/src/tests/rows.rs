@@ -1,7 +1,7 @@
 //! Builds the rows of a subscription.
 
-use mz_sink_protocol::decode::{Decoder, Fields};
-use mz_sink_protocol::types::{Column, ColumnType, Envelope, Timestamp, View};
+use mz_sink_core::decode::{Decoder, Fields};
+use mz_sink_core::types::{Column, ColumnType, Envelope, Timestamp, View};
 
 /// A row of an upsert stream of `t (id bigint, name text)`.
 #[derive(Clone, Debug)]

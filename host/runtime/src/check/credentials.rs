@@ -2,10 +2,10 @@
 //! enough, because `open` sends no request if the sink uses an SDK's simplified interface (the
 //! "short form").
 
+use mz_sink_core::batch::SinkError;
+use mz_sink_core::session::SessionError;
 use mz_sink_driver::ReadBack;
 use mz_sink_preflight::{self as check, Finding};
-use mz_sink_protocol::batch::SinkError;
-use mz_sink_protocol::session::SessionError;
 
 const CHECK: &str = "credentials";
 

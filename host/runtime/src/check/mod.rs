@@ -9,12 +9,12 @@ mod source;
 mod target;
 mod verify;
 
+use mz_sink_core::catalog::EarlierKey;
+use mz_sink_core::checkpoint::Checkpoint;
+use mz_sink_core::recovery::{Forecast, LedgerState, Recovery};
+use mz_sink_core::session::SessionError;
+use mz_sink_core::slice::Size;
 use mz_sink_driver::{Source as _, look_up};
-use mz_sink_protocol::catalog::EarlierKey;
-use mz_sink_protocol::checkpoint::Checkpoint;
-use mz_sink_protocol::recovery::{Forecast, LedgerState, Recovery};
-use mz_sink_protocol::session::SessionError;
-use mz_sink_protocol::slice::Size;
 
 use crate::capabilities::CAPABILITIES;
 use crate::deployment::Deployment;

@@ -4,17 +4,17 @@ use std::time::Duration;
 
 use bytesize::ByteSize;
 use mz_sink_config::Config;
+use mz_sink_core::budget::{MemoryBudget, SnapshotPlan};
+use mz_sink_core::catalog::{CatalogError, Object};
+use mz_sink_core::recovery::{Forecast, Resync};
+use mz_sink_core::session::{SessionConfig, SessionError};
+use mz_sink_core::slice::ranges::{RangePlanner, Ranges};
+use mz_sink_core::slice::{self, Relation, Size};
+use mz_sink_core::statements;
+use mz_sink_core::types::{Envelope, Guarantee, View};
 use mz_sink_driver::{look_up, plan_ranges};
 use mz_sink_message::plural::counted;
 use mz_sink_preflight::{Finding, Level};
-use mz_sink_protocol::budget::{MemoryBudget, SnapshotPlan};
-use mz_sink_protocol::catalog::{CatalogError, Object};
-use mz_sink_protocol::recovery::{Forecast, Resync};
-use mz_sink_protocol::session::{SessionConfig, SessionError};
-use mz_sink_protocol::slice::ranges::{RangePlanner, Ranges};
-use mz_sink_protocol::slice::{self, Relation, Size};
-use mz_sink_protocol::statements;
-use mz_sink_protocol::types::{Envelope, Guarantee, View};
 use tokio::time::timeout;
 
 use crate::materialize::Materialize;

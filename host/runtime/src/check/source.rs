@@ -2,16 +2,16 @@
 
 use std::time::Duration;
 
+use mz_sink_core::catalog::{Object, ResolvedObject};
+use mz_sink_core::classify::{ErrorClass, Phase};
+use mz_sink_core::recovery::{Forecast, Recovery, SinkSpec};
+use mz_sink_core::release::Start;
+use mz_sink_core::session::{OnViewError, SessionConfig, SessionError};
+use mz_sink_core::statements::{self, LiveSubscribe};
+use mz_sink_core::types::{Envelope, Frontier, View};
 use mz_sink_driver::{Source, look_up};
 use mz_sink_message::plural::counted;
 use mz_sink_preflight::{self as check, Finding, Level, RetentionSupport};
-use mz_sink_protocol::catalog::{Object, ResolvedObject};
-use mz_sink_protocol::classify::{ErrorClass, Phase};
-use mz_sink_protocol::recovery::{Forecast, Recovery, SinkSpec};
-use mz_sink_protocol::release::Start;
-use mz_sink_protocol::session::{OnViewError, SessionConfig, SessionError};
-use mz_sink_protocol::statements::{self, LiveSubscribe};
-use mz_sink_protocol::types::{Envelope, Frontier, View};
 
 use super::plan::{SCAN_TIMEOUT, abandon_query};
 use super::report::Report;

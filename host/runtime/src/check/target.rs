@@ -1,15 +1,15 @@
 //! Checks of the target: whether it can be reached, and whether a run can use its checkpoint.
 
+use mz_sink_core::checkpoint::Checkpoint;
+use mz_sink_core::other_rows::admit;
+use mz_sink_core::owner::Origin;
+use mz_sink_core::recovery::{Forecast, LedgerState};
+use mz_sink_core::session::SessionError;
+use mz_sink_core::types::{Frontier, Guarantee, View};
 use mz_sink_driver::other_rows::refusals;
 use mz_sink_driver::state::{Intent, Opening, SinkState as _};
 use mz_sink_driver::{Sink, open_keeping_keys};
 use mz_sink_preflight::{self as check, Finding, Level};
-use mz_sink_protocol::checkpoint::Checkpoint;
-use mz_sink_protocol::other_rows::admit;
-use mz_sink_protocol::owner::Origin;
-use mz_sink_protocol::recovery::{Forecast, LedgerState};
-use mz_sink_protocol::session::SessionError;
-use mz_sink_protocol::types::{Frontier, Guarantee, View};
 
 use super::report::Report;
 use crate::deployment::Deployment;

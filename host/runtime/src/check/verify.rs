@@ -2,8 +2,8 @@
 
 use bytesize::ByteSize;
 use mz_sink_compare::verification::MAX_STARTUP_BYTES;
+use mz_sink_core::slice::Size;
 use mz_sink_preflight::{Finding, Level};
-use mz_sink_protocol::slice::Size;
 
 use crate::deployment::Deployment;
 use crate::verify::{checks_at_start, is_enabled};

@@ -11,9 +11,9 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use mz_sink_config::Config;
-use mz_sink_protocol::dead_letter::Entry;
-use mz_sink_protocol::delivery::POSSIBLE_LEFTOVER;
-use mz_sink_protocol::types::{Frontier, Timestamp};
+use mz_sink_core::dead_letter::Entry;
+use mz_sink_core::delivery::POSSIBLE_LEFTOVER;
+use mz_sink_core::types::{Frontier, Timestamp};
 use serde_json::json;
 
 use crate::state::failure_file;

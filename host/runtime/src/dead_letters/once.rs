@@ -1,9 +1,9 @@
 //! Decides whether its dead letters fail a `--once` run.
 
 use mz_sink_config::Config;
+use mz_sink_core::dead_letter::Entry;
+use mz_sink_core::delivery::AWAITS_RECORD;
 use mz_sink_message::{Message, command, command_with, plural};
-use mz_sink_protocol::dead_letter::Entry;
-use mz_sink_protocol::delivery::AWAITS_RECORD;
 
 use super::{delivered_since, list};
 use crate::failure::Failure;

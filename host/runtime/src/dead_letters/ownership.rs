@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 
 use mz_sink_checkpoints::{DeadLetterTable, DeadLetterTableError};
 use mz_sink_config::Config;
-use mz_sink_protocol::owner::Stamp;
-use mz_sink_protocol::session::SessionError;
+use mz_sink_core::owner::Stamp;
+use mz_sink_core::session::SessionError;
 
 use super::store::{list, table_at};
 use crate::failure::unreachable_store;

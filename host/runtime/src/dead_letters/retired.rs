@@ -9,8 +9,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use mz_sink_config::Config;
+use mz_sink_core::dead_letter::Entry;
 use mz_sink_driver::LetterFile;
-use mz_sink_protocol::dead_letter::Entry;
 
 use super::store::{file_failure, table, table_failure};
 use crate::failure::Failure;

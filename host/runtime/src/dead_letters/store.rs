@@ -4,8 +4,8 @@ use std::path::Path;
 
 use mz_sink_checkpoints::{DeadLetterTable, DeadLetterTableError};
 use mz_sink_config::Config;
+use mz_sink_core::dead_letter::{Entry, Letters};
 use mz_sink_driver::{LetterFile, LetterFileError};
-use mz_sink_protocol::dead_letter::{Entry, Letters};
 
 use crate::failure::Failure;
 use crate::load;

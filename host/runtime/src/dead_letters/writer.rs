@@ -6,11 +6,11 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use mz_sink_checkpoints::TableDeadLetters;
 use mz_sink_config::Config;
+use mz_sink_core::chunk::Chunk;
+use mz_sink_core::dead_letter::Refused;
+use mz_sink_core::duplicates::ResolvedViolations;
+use mz_sink_core::types::View;
 use mz_sink_driver::{DeadLetters, FileDeadLetters, LogDeadLetters};
-use mz_sink_protocol::chunk::Chunk;
-use mz_sink_protocol::dead_letter::Refused;
-use mz_sink_protocol::duplicates::ResolvedViolations;
-use mz_sink_protocol::types::View;
 
 use super::NO_STORE;
 use super::delivered::open::OpenKeys;

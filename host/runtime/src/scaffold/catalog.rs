@@ -2,11 +2,11 @@
 
 use mz_sink_config::{Config, closest};
 use mz_sink_connect::{ConnectOptions, Names};
+use mz_sink_core::catalog::{CatalogError, Object, ObjectRef, split_name};
+use mz_sink_core::session::SessionError;
+use mz_sink_core::statements;
 use mz_sink_driver::{Source as _, look_up};
 use mz_sink_message::{Message, shell_word};
-use mz_sink_protocol::catalog::{CatalogError, Object, ObjectRef, split_name};
-use mz_sink_protocol::session::SessionError;
-use mz_sink_protocol::statements;
 
 use super::source::{SourceObject, keys_by_source, sql_name};
 use super::{PASSWORD, URL, bad_flag, bad_flag_with, variable};

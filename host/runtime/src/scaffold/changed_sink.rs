@@ -2,9 +2,9 @@
 //! operator's consent, so its first run would not stop.
 
 use mz_sink_config::Config;
+use mz_sink_core::owner::Origin;
+use mz_sink_core::session::SessionError;
 use mz_sink_driver::state::{Intent, Opening, SinkState as _};
-use mz_sink_protocol::owner::Origin;
-use mz_sink_protocol::session::SessionError;
 
 use super::Request;
 use super::names::PROBE_TIMEOUT;

@@ -5,9 +5,9 @@
 //! or granted.
 
 use mz_sink_builtins::Protocol;
+use mz_sink_core::types::Guarantee;
 use mz_sink_http::HttpClient;
 use mz_sink_postgres::PostgresClient;
-use mz_sink_protocol::types::Guarantee;
 use mz_sink_redis::RedisClient;
 use mz_sink_sandbox::{Capability, Inspection};
 use serde_json::Value;

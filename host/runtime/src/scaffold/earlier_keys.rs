@@ -4,9 +4,9 @@
 //! configuration leaves it out. The exception is the diff envelope, under which a worker infers no key.
 
 use mz_sink_config::Config;
-use mz_sink_protocol::catalog::EarlierKey;
-use mz_sink_protocol::checkpoint::Checkpoint;
-use mz_sink_protocol::types::Envelope;
+use mz_sink_core::catalog::EarlierKey;
+use mz_sink_core::checkpoint::Checkpoint;
+use mz_sink_core::types::Envelope;
 use mz_sink_sandbox::Inspection;
 
 use super::Request;

@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use mz_sink_config::Config;
 use mz_sink_config::provenance::Resolution;
+use mz_sink_core::catalog::{CatalogError, ObjectRef, split_name};
+use mz_sink_core::checkpoint::Checkpoint;
+use mz_sink_core::owner::{Claimed, Hex};
+use mz_sink_core::session::SessionError;
 use mz_sink_driver::Sink as _;
-use mz_sink_protocol::catalog::{CatalogError, ObjectRef, split_name};
-use mz_sink_protocol::checkpoint::Checkpoint;
-use mz_sink_protocol::owner::{Claimed, Hex};
-use mz_sink_protocol::session::SessionError;
 use serde_json::json;
 
 use super::catalog::{Catalog, Found, Namespace};

@@ -1,9 +1,9 @@
 //! Chooses `target.other_rows` for a new configuration file.
 
 use mz_sink_config::Document;
+use mz_sink_core::checkpoint::Checkpoint;
+use mz_sink_core::other_rows::{self, OtherRows};
 use mz_sink_driver::Sink as _;
-use mz_sink_protocol::checkpoint::Checkpoint;
-use mz_sink_protocol::other_rows::{self, OtherRows};
 
 use super::Configured;
 use crate::{Deployment, Failure};

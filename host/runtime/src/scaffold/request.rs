@@ -6,9 +6,9 @@ use std::time::Instant;
 use mz_sink_builtins::{Builtin, Preset};
 use mz_sink_config::provenance::{CommandLine, Resolution};
 use mz_sink_config::{ComponentPlace, Config, Document};
-use mz_sink_protocol::catalog::ObjectRef;
-use mz_sink_protocol::statements::identifier;
-use mz_sink_protocol::types::{Envelope, Guarantee};
+use mz_sink_core::catalog::ObjectRef;
+use mz_sink_core::statements::identifier;
+use mz_sink_core::types::{Envelope, Guarantee};
 use mz_sink_sandbox::Inspection;
 use toml::Value;
 

@@ -2,11 +2,11 @@
 
 use mz_sink_config::Config;
 use mz_sink_config::provenance::Resolution;
+use mz_sink_core::catalog::{ResolvedObject, SINGLETON_KEY, split_name};
+use mz_sink_core::statements::identifier;
+use mz_sink_core::types::{Column, ColumnType};
 use mz_sink_driver::{Source as _, look_up};
 use mz_sink_message::shell_word;
-use mz_sink_protocol::catalog::{ResolvedObject, SINGLETON_KEY, split_name};
-use mz_sink_protocol::statements::identifier;
-use mz_sink_protocol::types::{Column, ColumnType};
 
 use super::catalog::Catalog;
 use super::{bad_flag, split_key};

@@ -1,6 +1,6 @@
 use std::net::IpAddr;
 
-use mz_sink_protocol::types::{Envelope, Guarantee};
+use mz_sink_core::types::{Envelope, Guarantee};
 use serde_json::{Value as Json, json};
 
 use super::*;

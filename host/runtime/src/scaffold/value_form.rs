@@ -1,10 +1,10 @@
 //! Chooses between typed and text values when `source.typed_values` is not set.
 
 use mz_sink_config::{ComponentPlace, Config, Document};
+use mz_sink_core::checkpoint::Checkpoint;
+use mz_sink_core::owner::Claimed;
+use mz_sink_core::typed::{self, ValueForm};
 use mz_sink_driver::{Sink as _, Source as _, look_up, open_keeping_keys};
-use mz_sink_protocol::checkpoint::Checkpoint;
-use mz_sink_protocol::owner::Claimed;
-use mz_sink_protocol::typed::{self, ValueForm};
 use mz_sink_sandbox::Inspection;
 
 use super::names::PROBE_TIMEOUT;

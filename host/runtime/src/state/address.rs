@@ -4,8 +4,8 @@
 use std::path::{Path, PathBuf};
 
 use mz_sink_config::{CheckpointStore, Config};
-use mz_sink_protocol::evolution::address;
-use mz_sink_protocol::owner::{
+use mz_sink_core::evolution::address;
+use mz_sink_core::owner::{
     AddressDigest, Hex, LocationDigest, QueryDigest, ReceiverDigest, RelativeAddressDigest,
     ServerDigest, TargetDigest,
 };

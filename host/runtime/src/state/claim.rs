@@ -8,14 +8,14 @@ use std::sync::atomic::Ordering;
 
 use mz_sink_checkpoints::ledger::LedgerKeys;
 use mz_sink_compare::verification::Verification;
+use mz_sink_core::catalog::CatalogError;
+use mz_sink_core::owner::Claim;
+use mz_sink_core::recovery::SinkSpec;
+use mz_sink_core::session::SessionError;
+use mz_sink_core::types::View;
 use mz_sink_driver::ledger::LedgerOptions;
 use mz_sink_driver::state::{HolderLock, IdentifyFuture, Identity, Intent, Opening, SinkState};
 use mz_sink_message::{Message, command, text};
-use mz_sink_protocol::catalog::CatalogError;
-use mz_sink_protocol::owner::Claim;
-use mz_sink_protocol::recovery::SinkSpec;
-use mz_sink_protocol::session::SessionError;
-use mz_sink_protocol::types::View;
 
 use super::decision::{Conflict, Verdict};
 use super::facts::{Facts, Stored};

@@ -17,10 +17,8 @@ mod partitions;
 #[cfg(test)]
 mod tests;
 
+use mz_sink_core::owner::{AddressDigest, Binding, Claimed, Owner, QueryNames, Receiver, Stamp};
 use mz_sink_driver::state::Intent;
-use mz_sink_protocol::owner::{
-    AddressDigest, Binding, Claimed, Owner, QueryNames, Receiver, Stamp,
-};
 use serde_json::json;
 
 use super::address::{digest, same_database, typed_digest};

@@ -6,16 +6,16 @@ use std::path::PathBuf;
 use mz_sink_checkpoints::ledger::FileLedger;
 use mz_sink_config::provenance::{CommandLine, Overridden};
 use mz_sink_config::{Config, LedgerStore};
-use mz_sink_driver::CheckpointStore as _;
-use mz_sink_driver::ledger::{LedgerStore as _, StoreError};
-use mz_sink_driver::state::{Intent, Opening};
-use mz_sink_protocol::catalog::ObjectRef;
-use mz_sink_protocol::ledger::Manifest;
-use mz_sink_protocol::owner::{
+use mz_sink_core::catalog::ObjectRef;
+use mz_sink_core::ledger::Manifest;
+use mz_sink_core::owner::{
     AddressDigest, Claimed, Hex, LocationDigest, Origin, Owner, QueryDigest, ReceiverDigest,
     RelativeAddressDigest, ServerDigest, Stamp, TargetDigest,
 };
-use mz_sink_protocol::session::SessionError;
+use mz_sink_core::session::SessionError;
+use mz_sink_driver::CheckpointStore as _;
+use mz_sink_driver::ledger::{LedgerStore as _, StoreError};
+use mz_sink_driver::state::{Intent, Opening};
 
 use super::State;
 use super::address::{self, absolute};

@@ -13,8 +13,8 @@ use std::env;
 use std::path::PathBuf;
 
 use mz_sink_config::{CheckpointStore, Config};
+use mz_sink_core::owner::{Hex, Owner};
 use mz_sink_message::shell_word;
-use mz_sink_protocol::owner::{Hex, Owner};
 
 use super::address::{self, absolute};
 use super::record::{self, Record};

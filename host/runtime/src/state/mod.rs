@@ -36,11 +36,11 @@ use mz_sink_checkpoints::ledger::{FileLedger, LedgerKeys, PostgresLedger};
 use mz_sink_config::Config;
 use mz_sink_config::provenance::Resolution;
 use mz_sink_connect::ConnectSource;
+use mz_sink_core::recovery::SinkSpec;
+use mz_sink_core::session::SessionError;
+use mz_sink_core::types::Guarantee;
 use mz_sink_driver::ledger::LedgerStore;
 use mz_sink_driver::state::Intent;
-use mz_sink_protocol::recovery::SinkSpec;
-use mz_sink_protocol::session::SessionError;
-use mz_sink_protocol::types::Guarantee;
 use mz_sink_sandbox::Inspection;
 
 use crate::dead_letters::ownership;

@@ -11,7 +11,7 @@
 
 use std::path::{Path, PathBuf};
 
-use mz_sink_protocol::owner::{AddressDigest, Hex, Owner};
+use mz_sink_core::owner::{AddressDigest, Hex, Owner};
 use serde::{Deserialize, Serialize};
 
 /// One sink's part of a shared store: the first partition (`None`), or the one named after the

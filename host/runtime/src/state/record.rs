@@ -8,11 +8,9 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use mz_sink_config::provenance::Resolution;
-use mz_sink_protocol::checkpoint::Checkpoint;
-use mz_sink_protocol::owner::{
-    AddressDigest, Hex, LocationDigest, Owner, ServerDigest, TargetDigest,
-};
-use mz_sink_protocol::types::View;
+use mz_sink_core::checkpoint::Checkpoint;
+use mz_sink_core::owner::{AddressDigest, Hex, LocationDigest, Owner, ServerDigest, TargetDigest};
+use mz_sink_core::types::View;
 use serde::{Deserialize, Serialize};
 
 use super::address::absolute;

@@ -11,9 +11,9 @@ mod tests;
 use std::collections::BTreeSet;
 
 use mz_sink_config::Config;
-use mz_sink_protocol::catalog::ObjectRef;
-use mz_sink_protocol::evolution::address;
-use mz_sink_protocol::owner::{Routing, SettingDigests};
+use mz_sink_core::catalog::ObjectRef;
+use mz_sink_core::evolution::address;
+use mz_sink_core::owner::{Routing, SettingDigests};
 use serde_json::{Value, json};
 
 use super::address::{LOCATION_SETTINGS, RECEIVER_SETTINGS, digest};

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use mz_sink_config::provenance::LocatedDeadLetters;
 use mz_sink_config::{Config, LedgerStore};
-use mz_sink_protocol::owner::Owner;
+use mz_sink_core::owner::Owner;
 
 use super::address::absolute;
 use super::decision::{Decision, Partitions, Verdict, decide};

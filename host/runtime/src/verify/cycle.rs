@@ -8,9 +8,9 @@ use mz_sink_compare::verification::{
     MAX_REPAIRS, RepairEffect, RepairPlan, Unrepaired, Verdict, Verification,
 };
 use mz_sink_config::Config;
+use mz_sink_core::dead_letter::Entry;
 use mz_sink_driver::budget::BudgetShare;
 use mz_sink_driver::{Progress, Verified, VerifyLimits, VerifyProgress};
-use mz_sink_protocol::dead_letter::Entry;
 use mz_sink_replay::read::ReplayOptions;
 use mz_sink_replay::{Replayed, Stays};
 use tokio::sync::watch;

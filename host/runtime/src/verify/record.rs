@@ -3,8 +3,8 @@
 use std::collections::HashSet;
 
 use mz_sink_compare::verification::{RepairEffect, Unrepaired, Verdict, Verification};
+use mz_sink_core::dead_letter::Entry;
 use mz_sink_driver::Verified;
-use mz_sink_protocol::dead_letter::Entry;
 
 use super::repair::rows_to_repair;
 use super::settle::is_right;

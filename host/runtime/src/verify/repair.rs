@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use mz_sink_compare::Fault;
 use mz_sink_compare::verification::Unrepaired;
+use mz_sink_core::dead_letter::Entry;
 use mz_sink_driver::budget::BudgetShare;
 use mz_sink_driver::{
     DeadLetters, PauseWorker, RepairHooks, Verified, VerifyLimits, VerifyProgress,
     overlapping_views,
 };
 use mz_sink_message::{Message, short_command};
-use mz_sink_protocol::dead_letter::Entry;
 use mz_sink_replay::read::ReplayOptions;
 use mz_sink_replay::{Replayed, Stays, wrong_row};
 

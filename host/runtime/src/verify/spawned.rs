@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
+use mz_sink_core::batch::{BatchRows, SinkError};
+use mz_sink_core::types::View;
 use mz_sink_driver::{Hooks, Page, ReadBack, Sink};
-use mz_sink_protocol::batch::{BatchRows, SinkError};
-use mz_sink_protocol::types::View;
 use tokio::runtime::Handle;
 use tokio::sync::{Mutex, oneshot};
 use tracing::Instrument;

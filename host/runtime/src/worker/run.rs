@@ -9,16 +9,16 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use mz_sink_core::batch::{self, SinkError};
+use mz_sink_core::catalog::{CatalogError, ResolvedObject};
+use mz_sink_core::delivery::DeliveryMode;
+use mz_sink_core::recovery::SinkSpec;
+use mz_sink_core::session::context::PriorRun;
+use mz_sink_core::session::{Notice, OnFailure, Outcome, SessionConfig, SessionError};
+use mz_sink_core::types::{CLOSED, Frontier, Guarantee};
 use mz_sink_driver::state::SinkState as _;
 use mz_sink_driver::{DeadLetters as _, Options, Progress, Services, Snapshot, SpillFiles};
 use mz_sink_message::{Message, command};
-use mz_sink_protocol::batch::{self, SinkError};
-use mz_sink_protocol::catalog::{CatalogError, ResolvedObject};
-use mz_sink_protocol::delivery::DeliveryMode;
-use mz_sink_protocol::recovery::SinkSpec;
-use mz_sink_protocol::session::context::PriorRun;
-use mz_sink_protocol::session::{Notice, OnFailure, Outcome, SessionConfig, SessionError};
-use mz_sink_protocol::types::{CLOSED, Frontier, Guarantee};
 use mz_sink_sandbox::Usage;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;

@@ -11,8 +11,8 @@
 //! | `int64` | signed, little-endian |
 //! | `utf8` | strings, each followed by a NUL |
 
-use mz_sink_protocol::chunk::{Chunk, ColumnData, Value, Values};
-use mz_sink_protocol::json::RowWriter;
+use mz_sink_core::chunk::{Chunk, ColumnData, Value, Values};
+use mz_sink_core::json::RowWriter;
 use mz_sink_text::{Type, write_iso_timestamp, write_json_string};
 use serde_json::json;
 

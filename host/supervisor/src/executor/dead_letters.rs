@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use mz_sink_admin::recovery::{DeadLetterSummary, ReplayReport};
+use mz_sink_core::dead_letter::{Entry, Selection};
 use mz_sink_driver::LetterFile;
-use mz_sink_protocol::dead_letter::{Entry, Selection};
 use mz_sink_runtime::Failure;
 use mz_sink_runtime::dead_letters::{self, LetterStore, counted, file_failure};
 use serde_json::Value;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use mz_sink_core::retry::RetryPolicy;
 use mz_sink_health::{Activity, StuckReason};
-use mz_sink_protocol::retry::RetryPolicy;
 use mz_sink_runtime::{Failure, random_seed};
 
 use super::{Next, RESTARTS, SinkSupervisor, Version};

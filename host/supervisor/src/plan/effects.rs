@@ -6,8 +6,8 @@ use std::error::Error;
 use std::time::Duration;
 
 use mz_sink_config::{Config, SourceView};
-use mz_sink_protocol::catalog::ObjectRef;
-use mz_sink_protocol::typed;
+use mz_sink_core::catalog::ObjectRef;
+use mz_sink_core::typed;
 use mz_sink_runtime::check;
 use mz_sink_runtime::deployment::{Deployment, LoadedComponent, schema_policy};
 

@@ -7,7 +7,7 @@ use crate::rows::view;
 use crate::server::RUNTIME;
 use crate::world::{World, defaults, permanent};
 
-fn people() -> Vec<mz_sink_protocol::types::View> {
+fn people() -> Vec<mz_sink_core::types::View> {
     vec![view("people", "id integer, name text, email text", &["id"])]
 }
 

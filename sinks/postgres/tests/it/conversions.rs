@@ -1,7 +1,7 @@
 //! Existing columns of other types than those that the sink would choose.
 
 use mz_sink_compare::Form;
-use mz_sink_protocol::types::Envelope;
+use mz_sink_core::types::Envelope;
 use serde_json::{Value, json};
 
 use crate::rows::{self, view};

@@ -1,8 +1,8 @@
 //! Starts a sink with checkpoints as the host writes them, for the tests of what reads checkpoints.
 
+use mz_sink_core::types::{ColumnType, View};
 use mz_sink_guest::convergent::digest;
 use mz_sink_guest::{Info, Sink};
-use mz_sink_protocol::types::{ColumnType, View};
 use serde_json::{Map, Value, json};
 
 use crate::rows::{TestBatch, view};
@@ -154,6 +154,6 @@ fn sql_name(ty: &ColumnType) -> &'static str {
         "timestamp without time zone",
         "timestamp with time zone",
     ];
-    let is_it = |name: &&str| mz_sink_protocol::catalog::column_type(name, -1) == *ty;
+    let is_it = |name: &&str| mz_sink_core::catalog::column_type(name, -1) == *ty;
     names.into_iter().find(is_it).unwrap()
 }

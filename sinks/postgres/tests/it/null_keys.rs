@@ -1,7 +1,7 @@
 //! NULL in a key is a value like any other.
 
+use mz_sink_core::types::View;
 use mz_sink_guest::Error;
-use mz_sink_protocol::types::View;
 use serde_json::json;
 
 use crate::deployment::{deployed, t};

@@ -1,12 +1,12 @@
 //! Batches from rows as Materialize sends them.
 
+use mz_sink_core::chunk::{Chunk as CoreChunk, Values as CoreValues};
+use mz_sink_core::decode::Decoder;
+use mz_sink_core::types::{self as core, Envelope};
 use mz_sink_guest::{
     Batch, Chunk, ChunkParts, Column, ColumnData, ColumnType, Info, PackedBytes, PackedTexts,
     PullError, Values, View,
 };
-use mz_sink_protocol::chunk::{Chunk as CoreChunk, Values as CoreValues};
-use mz_sink_protocol::decode::Decoder;
-use mz_sink_protocol::types::{self as core, Envelope};
 
 /// A row: the number of its view, its time, what happened to it, and its values.
 pub struct Row {
@@ -93,7 +93,7 @@ pub fn chunk(view: &core::View, row: &Row) -> CoreChunk {
 pub fn json(view: &core::View, row: &Row) -> serde_json::Value {
     let chunk = chunk(view, row);
     let mut out = Vec::new();
-    mz_sink_protocol::json::write_rows(&chunk, view, 0, 0..1, &mut out);
+    mz_sink_core::json::write_rows(&chunk, view, 0, 0..1, &mut out);
     let rows: serde_json::Value = serde_json::from_slice(&out).unwrap();
     rows[0]["row"].clone()
 }
@@ -169,7 +169,7 @@ pub fn view(name: &str, columns: &str, key: &[&str]) -> core::View {
             let (name, ty) = column.split_once(' ').unwrap();
             core::Column {
                 name: name.into(),
-                ty: mz_sink_protocol::catalog::column_type(ty, -1),
+                ty: mz_sink_core::catalog::column_type(ty, -1),
                 nullable: true,
             }
         })

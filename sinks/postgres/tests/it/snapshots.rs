@@ -8,7 +8,7 @@ use crate::world::{World, defaults, permanent};
 
 const ALL: &str = "SELECT * FROM people ORDER BY id";
 
-fn people() -> Vec<mz_sink_protocol::types::View> {
+fn people() -> Vec<mz_sink_core::types::View> {
     vec![view("people", "id integer, name text", &["id"])]
 }
 

@@ -1,7 +1,7 @@
 //! Tables that exist already, and tables that change while the sink runs.
 
+use mz_sink_core::types::View;
 use mz_sink_guest::Error;
-use mz_sink_protocol::types::View;
 use serde_json::json;
 
 use crate::rows::view;
@@ -86,7 +86,7 @@ fn a_table_of_the_user_with_more_columns_is_written_to_and_they_stay() {
           PRIMARY KEY (order_id)) PARTITION BY RANGE (order_id);
         CREATE TABLE sales_1 PARTITION OF sales DEFAULT";
     let mut orders = orders();
-    orders[0].columns[1].ty = mz_sink_protocol::types::ColumnType::Numeric(Some(2));
+    orders[0].columns[1].ty = mz_sink_core::types::ColumnType::Numeric(Some(2));
     let config =
         json!({ "tables": { "orders": { "name": "sales", "rename": { "id": "order_id" } } } });
     let mut world = World::open(orders, config, before);

@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use mz_sink_protocol::catalog::column_type;
-use mz_sink_protocol::types::{Column, View};
+use mz_sink_core::catalog::column_type;
+use mz_sink_core::types::{Column, View};
 use serde_json::Value;
 
 use crate::rows::{self, Row, view};

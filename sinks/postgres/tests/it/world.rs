@@ -1,8 +1,8 @@
 //! A sink with a database of its own.
 
+use mz_sink_core::types as core;
 use mz_sink_guest::embeddings::{StoresEmbeddings, WithEmbeddings};
 use mz_sink_guest::{Context, Error, Info, Level, ReadBack, Sink};
-use mz_sink_protocol::types as core;
 use postgres_server::Database;
 use postgres_sink::TableSink;
 use serde_json::{Value, json};

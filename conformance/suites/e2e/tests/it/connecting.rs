@@ -3,8 +3,8 @@
 #![allow(clippy::unwrap_used, reason = "only tests use it")]
 
 use mz_sink_connect::{ConnectOptions, Names};
-use mz_sink_protocol::classify::{ErrorClass, Phase, classify};
-use mz_sink_protocol::server_error::ServerError;
+use mz_sink_core::classify::{ErrorClass, Phase, classify};
+use mz_sink_core::server_error::ServerError;
 use mz_sink_source::Session;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;

@@ -7,8 +7,8 @@ use std::time::Duration;
 use e2e::PATIENCE;
 use materialize_sim::{Column, Options, Server, Tls};
 use mz_sink_connect::{ConnectOptions, Names};
-use mz_sink_protocol::decode::Fields as _;
-use mz_sink_protocol::server_error::{ErrorKind, ServerError};
+use mz_sink_core::decode::Fields as _;
+use mz_sink_core::server_error::{ErrorKind, ServerError};
 use mz_sink_source::{RowBlock, Session};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 

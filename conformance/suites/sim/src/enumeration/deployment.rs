@@ -4,19 +4,19 @@
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
+use mz_sink_core::admission::bind_component;
+use mz_sink_core::catalog::ObjectRef;
+use mz_sink_core::checkpoint::Checkpoint;
+use mz_sink_core::dead_letter::{Entry, Letters};
+use mz_sink_core::evolution::{OnSchemaChange, SchemaPolicy};
+use mz_sink_core::other_rows::OtherRows;
+use mz_sink_core::recovery::{Keyword, Resync, Settings, SinkSpec};
+use mz_sink_core::session::{Outcome, SessionConfig, SessionError};
+use mz_sink_core::types::{Envelope, Guarantee};
 use mz_sink_driver::ledger::{LedgerOptions, MemoryLedger};
 use mz_sink_driver::{
     Checkpointed, DeadLetters, Keeper, LeaseTerms, RepairHooks, Services, rewrite,
 };
-use mz_sink_protocol::admission::bind_component;
-use mz_sink_protocol::catalog::ObjectRef;
-use mz_sink_protocol::checkpoint::Checkpoint;
-use mz_sink_protocol::dead_letter::{Entry, Letters};
-use mz_sink_protocol::evolution::{OnSchemaChange, SchemaPolicy};
-use mz_sink_protocol::other_rows::OtherRows;
-use mz_sink_protocol::recovery::{Keyword, Resync, Settings, SinkSpec};
-use mz_sink_protocol::session::{Outcome, SessionConfig, SessionError};
-use mz_sink_protocol::types::{Envelope, Guarantee};
 use mz_sink_replay::read::ReplayOptions;
 use serde_json::json;
 use tokio::sync::watch;

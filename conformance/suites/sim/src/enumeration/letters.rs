@@ -1,8 +1,8 @@
 //! Models the host's record of the deliveries that close dead letters. The driver decides what to
 //! report, and the promises check those decisions.
 
-use mz_sink_protocol::dead_letter::Entry;
-use mz_sink_protocol::delivery::POSSIBLE_LEFTOVER;
+use mz_sink_core::dead_letter::Entry;
+use mz_sink_core::delivery::POSSIBLE_LEFTOVER;
 
 use super::api::Change;
 use super::scenario::{KEYS, Key, Value};

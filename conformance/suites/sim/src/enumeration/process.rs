@@ -10,16 +10,16 @@ use std::time::Duration;
 
 use materialize_model::cursor::Block;
 use materialize_model::errors::server_error;
+use mz_sink_core::batch::{Access, BatchInfo, BatchRows, Failure, PullError, SinkError};
+use mz_sink_core::catalog::Table;
+use mz_sink_core::chunk::Chunk;
+use mz_sink_core::dead_letter::{Entry, Refused};
+use mz_sink_core::server_error::ServerError;
+use mz_sink_core::types::{Op, View};
 use mz_sink_driver::{
     BlockEnd, CheckpointStore, DeadLetters, Hooks, OpenLetters, Page, ReadBack, Sink, Source,
     Traffic,
 };
-use mz_sink_protocol::batch::{Access, BatchInfo, BatchRows, Failure, PullError, SinkError};
-use mz_sink_protocol::catalog::Table;
-use mz_sink_protocol::chunk::Chunk;
-use mz_sink_protocol::dead_letter::{Entry, Refused};
-use mz_sink_protocol::server_error::ServerError;
-use mz_sink_protocol::types::{Op, View};
 use tokio::sync::Notify;
 
 use super::api::{Api, Change, Refusal};

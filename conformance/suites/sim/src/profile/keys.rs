@@ -1,7 +1,7 @@
 //! The parameters of runs with duplicated keys or added columns.
 
-use mz_sink_protocol::session::{KeyCheck, OnKeyViolation};
-use mz_sink_protocol::types::Envelope;
+use mz_sink_core::session::{KeyCheck, OnKeyViolation};
+use mz_sink_core::types::Envelope;
 
 use super::{Fault, Kind, Profile};
 use crate::dice::Dice;

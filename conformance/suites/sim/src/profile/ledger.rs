@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use mz_sink_protocol::admission::bind_component;
-use mz_sink_protocol::evolution::SchemaPolicy;
-use mz_sink_protocol::other_rows::OtherRows;
-use mz_sink_protocol::recovery::{Holds, Resync, Settings};
-use mz_sink_protocol::session::{KeyCheck, OnFailure, OnHistoryLoss, OnViewError};
-use mz_sink_protocol::types::{Envelope, Guarantee};
+use mz_sink_core::admission::bind_component;
+use mz_sink_core::evolution::SchemaPolicy;
+use mz_sink_core::other_rows::OtherRows;
+use mz_sink_core::recovery::{Holds, Resync, Settings};
+use mz_sink_core::session::{KeyCheck, OnFailure, OnHistoryLoss, OnViewError};
+use mz_sink_core::types::{Envelope, Guarantee};
 
 use super::{Fault, Faults, Kind, Ledgers, Profile};
 use crate::dice::Dice;

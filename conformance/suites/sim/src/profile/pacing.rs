@@ -1,7 +1,7 @@
 //! Times the faults of a run, so that they hit workers that have made progress.
 
-use mz_sink_protocol::recovery::Holds;
-use mz_sink_protocol::types::Envelope;
+use mz_sink_core::recovery::Holds;
+use mz_sink_core::types::Envelope;
 
 use super::ledger::FOCUSED;
 use super::{Fault, Faults, Kind, Profile};

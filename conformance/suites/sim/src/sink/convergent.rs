@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use mz_sink_protocol::batch::SinkError;
+use mz_sink_core::batch::SinkError;
 
 use super::link::{Answer, Link, failure, replace};
 use super::pull::is_put;

@@ -2,8 +2,8 @@
 //! checkpoint is compared before the first effect, too: a worker that lost its epoch sends nothing
 //! more.
 
-use mz_sink_protocol::batch::{BatchRows, SinkError};
-use mz_sink_protocol::types::Envelope;
+use mz_sink_core::batch::{BatchRows, SinkError};
+use mz_sink_core::types::Envelope;
 
 use super::link::{Answer, Link, failure, replace};
 use crate::bug::ModelBug;

@@ -1,6 +1,6 @@
 //! Writes records to a store without compare-and-set, in which the last request wins.
 
-use mz_sink_protocol::batch::SinkError;
+use mz_sink_core::batch::SinkError;
 
 use super::link::{Answer, Link, failure};
 use super::pull::is_put;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use mz_sink_protocol::batch::{Failure, SinkError};
-use mz_sink_protocol::types::CLOSED;
+use mz_sink_core::batch::{Failure, SinkError};
+use mz_sink_core::types::CLOSED;
 
 use crate::bug::ModelBug;
 use crate::dice::Dice;

@@ -3,10 +3,10 @@
 use std::future::poll_fn;
 use std::sync::Arc;
 
-use mz_sink_protocol::batch::{Access, BatchInfo, BatchRows, PullError, SinkError};
-use mz_sink_protocol::chunk::{Chunk, Value};
-use mz_sink_protocol::keys::idempotency_key;
-use mz_sink_protocol::types::{Op, View};
+use mz_sink_core::batch::{Access, BatchInfo, BatchRows, PullError, SinkError};
+use mz_sink_core::chunk::{Chunk, Value};
+use mz_sink_core::keys::idempotency_key;
+use mz_sink_core::types::{Op, View};
 
 use super::link::{Answer, Link, failure};
 use crate::bug::ModelBug;
@@ -98,7 +98,7 @@ impl Link {
         if matches!(error, PullError::SourceLost(_)) {
             self.sim.state().count("a snapshot lost during its write");
         }
-        SinkError::Retryable(mz_sink_protocol::batch::Failure {
+        SinkError::Retryable(mz_sink_core::batch::Failure {
             message: error.to_string(),
             ..failure("rows-lost")
         })

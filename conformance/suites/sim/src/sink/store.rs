@@ -1,9 +1,9 @@
 //! The model of the store in which the host keeps a checkpoint. Its requests can be lost or late,
 //! like those of a sink.
 
+use mz_sink_core::batch::{BatchInfo, SinkError};
+use mz_sink_core::checkpoint::Checkpoint;
 use mz_sink_driver::CheckpointStore;
-use mz_sink_protocol::batch::{BatchInfo, SinkError};
-use mz_sink_protocol::checkpoint::Checkpoint;
 
 use super::link::{Answer, Link};
 use crate::dice::Dice;

@@ -1,7 +1,7 @@
 //! What a sink brings to its target.
 
-use mz_sink_protocol::batch::BatchInfo;
-use mz_sink_protocol::types::Op;
+use mz_sink_core::batch::BatchInfo;
+use mz_sink_core::types::Op;
 
 use crate::world::{Key, Row, Text};
 

@@ -1,7 +1,7 @@
 //! Checks every change of a target: it must hold exactly the rows of its committed frontier.
 
-use mz_sink_protocol::checkpoint::Checkpoint;
-use mz_sink_protocol::types::CLOSED;
+use mz_sink_core::checkpoint::Checkpoint;
+use mz_sink_core::types::CLOSED;
 
 use super::change::{Commit, Letter};
 use super::documents::Doc;

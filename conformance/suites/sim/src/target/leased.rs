@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use mz_sink_protocol::checkpoint::Checkpoint;
+use mz_sink_core::checkpoint::Checkpoint;
 
 use super::documents::Doc;
 use super::expected::rows_at;

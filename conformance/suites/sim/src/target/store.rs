@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use mz_sink_core::types::Envelope;
 use mz_sink_driver::ledger::MemoryLedger;
-use mz_sink_protocol::types::Envelope;
 
 use super::change::Letter;
 use super::documents::Documents;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use mz_sink_protocol::types::Op;
+use mz_sink_core::types::Op;
 
 use super::change::Change;
 use crate::world::{Bag, Key, Text, add};

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use materialize_model::catalog::{CLUSTER, Catalog, Entry, Values, row};
 use materialize_model::errors::{history_lost, server_error};
 use materialize_model::statement::{Subscribe, number_after, object_id, object_name};
-use mz_sink_protocol::catalog::Table;
-use mz_sink_protocol::server_error::ServerError;
+use mz_sink_core::catalog::Table;
+use mz_sink_core::server_error::ServerError;
 
 use super::cursor::Subscription;
 use super::predicates;
@@ -79,7 +79,7 @@ impl World {
             vec![row(["v", "8", selected, "8", selected])]
         } else if sql.contains("mz_row_size") {
             vec![self.size(sql)?]
-        } else if sql == mz_sink_protocol::statements::ENVIRONMENT {
+        } else if sql == mz_sink_core::statements::ENVIRONMENT {
             vec![row([ENVIRONMENT])]
         } else if sql == "SHOW cluster" {
             vec![row([CLUSTER])]
@@ -132,7 +132,7 @@ impl World {
             .collect())
     }
 
-    /// Runs [`mz_sink_protocol::statements::size`].
+    /// Runs [`mz_sink_core::statements::size`].
     fn size(&mut self, sql: &str) -> Result<Values, ServerError> {
         let (shard, time) = self.readable(sql)?;
         let rows = self.shards[shard]
@@ -206,7 +206,7 @@ impl World {
         }
     }
 
-    /// Runs [`mz_sink_protocol::statements::rows_by_key`], or the same for buckets.
+    /// Runs [`mz_sink_core::statements::rows_by_key`], or the same for buckets.
     fn rows_by_key(&self, sql: &str) -> Result<Vec<Values>, ServerError> {
         let object = self.read_by(sql)?;
         let time = sql

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use materialize_model::errors::{connection_lost, server_error};
-use mz_sink_protocol::server_error::ServerError;
+use mz_sink_core::server_error::ServerError;
 
 use super::row::Layout;
 use super::shard::Shard;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::{Bound, Range};
 
 use materialize_model::errors::server_error;
-use mz_sink_protocol::server_error::ServerError;
+use mz_sink_core::server_error::ServerError;
 
 use super::row::{Bag, Key, Row, Upsert, upserts};
 

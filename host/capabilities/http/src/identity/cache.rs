@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use mz_sink_protocol::retry::RetryPolicy;
+use mz_sink_core::retry::RetryPolicy;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 use tracing::Instrument as _;

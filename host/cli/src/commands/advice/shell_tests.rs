@@ -3,8 +3,8 @@
 #![allow(clippy::disallowed_methods)]
 
 use clap::CommandFactory;
+use mz_sink_core::server_error::{ErrorKind, ServerError};
 use mz_sink_message::{Message, command_with};
-use mz_sink_protocol::server_error::{ErrorKind, ServerError};
 use mz_sink_sandbox::quote_responses;
 use proptest::prelude::*;
 

@@ -84,7 +84,7 @@ fn print(chosen: &[DeadLetterSummary], arguments: &ListArguments) -> Result<(), 
             output::time(entry.time),
             one_line(&entry.view),
             match entry.category.as_str() {
-                mz_sink_protocol::dead_letter::KEY_VIOLATION if entry.op == "delete" => "-".into(),
+                mz_sink_core::dead_letter::KEY_VIOLATION if entry.op == "delete" => "-".into(),
                 _ => one_line(&entry.op),
             },
             entry

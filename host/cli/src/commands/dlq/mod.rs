@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use mz_sink_admin::recovery::DeadLetterSummary;
-use mz_sink_protocol::dead_letter::Selection;
+use mz_sink_core::dead_letter::Selection;
 use mz_sink_runtime::{Builtin, Failure};
 use mz_sink_supervisor::locate;
 

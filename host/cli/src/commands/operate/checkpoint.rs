@@ -3,9 +3,9 @@
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
-use mz_sink_protocol::checkpoint::{Checkpoint, MAX_BYTES, ViewIdentity};
-use mz_sink_protocol::steer::{self, TargetContents};
-use mz_sink_protocol::types::{Envelope, Guarantee};
+use mz_sink_core::checkpoint::{Checkpoint, MAX_BYTES, ViewIdentity};
+use mz_sink_core::steer::{self, TargetContents};
+use mz_sink_core::types::{Envelope, Guarantee};
 use mz_sink_runtime::{Deployment, Failure, checkpoint_ops};
 
 use super::{table, time, with_sink};

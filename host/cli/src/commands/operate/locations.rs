@@ -1,8 +1,8 @@
 //! The part of `status` that says where a sink keeps its state.
 
+use mz_sink_core::owner::Owner;
 use mz_sink_driver::Standing;
 use mz_sink_driver::state::SinkState as _;
-use mz_sink_protocol::owner::Owner;
 use mz_sink_runtime::deployment::DeployedSink;
 use mz_sink_runtime::ledger::SinkLedger;
 use mz_sink_runtime::{Deployment, Failure};

@@ -8,7 +8,7 @@ pub mod retire;
 mod stale;
 pub mod status;
 
-use mz_sink_protocol::types::{CLOSED, Frontier};
+use mz_sink_core::types::{CLOSED, Frontier};
 use mz_sink_runtime::{Deployment, Failure};
 
 use crate::commands::chosen::ChosenSink;

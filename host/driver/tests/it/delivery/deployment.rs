@@ -4,23 +4,23 @@ use std::io;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use mz_sink_core::catalog::ObjectRef;
+use mz_sink_core::checkpoint::Checkpoint;
+use mz_sink_core::dead_letter::{Entry, Letters, Refused};
+use mz_sink_core::delivery::DeliveryMode;
+use mz_sink_core::evolution::SchemaPolicy;
+use mz_sink_core::ledger::Manifest;
+use mz_sink_core::other_rows::OtherRows;
+use mz_sink_core::owner::{Binding, Claim, Hex, Owner, Stamp};
+use mz_sink_core::recovery::{Resync, Settings, SinkSpec};
+use mz_sink_core::session::{Outcome, SessionConfig, SessionError, ViewConfig};
+use mz_sink_core::types::{Envelope, Guarantee, View};
 use mz_sink_driver::ledger::{LedgerOptions, LedgerStore as _, MemoryLedger, Update};
 use mz_sink_driver::state::{IdentifyFuture, Identity, Intent, Opening, SinkState};
 use mz_sink_driver::{
     Checkpointed, DeadLetters, Keeper, LeaseTerms, Options, Progress, RepairHooks, Services,
     SpillFiles, rewrite,
 };
-use mz_sink_protocol::catalog::ObjectRef;
-use mz_sink_protocol::checkpoint::Checkpoint;
-use mz_sink_protocol::dead_letter::{Entry, Letters, Refused};
-use mz_sink_protocol::delivery::DeliveryMode;
-use mz_sink_protocol::evolution::SchemaPolicy;
-use mz_sink_protocol::ledger::Manifest;
-use mz_sink_protocol::other_rows::OtherRows;
-use mz_sink_protocol::owner::{Binding, Claim, Hex, Owner, Stamp};
-use mz_sink_protocol::recovery::{Resync, Settings, SinkSpec};
-use mz_sink_protocol::session::{Outcome, SessionConfig, SessionError, ViewConfig};
-use mz_sink_protocol::types::{Envelope, Guarantee, View};
 use mz_sink_replay::read::ReplayOptions;
 use mz_sink_replay::wrong_row;
 use serde_json::{Value, json};

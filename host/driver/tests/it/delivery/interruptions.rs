@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use mz_sink_protocol::delivery::DeliveryMode;
+use mz_sink_core::delivery::DeliveryMode;
 
 use super::deployment::{Deployment, PLENTY};
 use super::source::{Change, Rows};

@@ -1,6 +1,6 @@
 //! A delete that is sent again after a refusal never leaves a current record removed.
 
-use mz_sink_protocol::delivery::DeliveryMode;
+use mz_sink_core::delivery::DeliveryMode;
 
 use super::deployment::{Deployment, PLENTY};
 use super::target::Stop;

@@ -10,7 +10,7 @@ mod source;
 mod takeover;
 mod target;
 
-use mz_sink_protocol::delivery::DeliveryMode;
+use mz_sink_core::delivery::DeliveryMode;
 use serde_json::json;
 
 use deployment::{Deployment, PLENTY};

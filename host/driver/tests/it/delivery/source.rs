@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use mz_sink_core::catalog::Table;
+use mz_sink_core::server_error::ServerError;
 use mz_sink_driver::{BlockEnd, Source};
-use mz_sink_protocol::catalog::Table;
-use mz_sink_protocol::server_error::ServerError;
 
 use crate::support::{Block, TextRow, catalog, delete, progress, upsert};
 

@@ -3,9 +3,9 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use mz_sink_protocol::checkpoint::Checkpoint;
-use mz_sink_protocol::delivery::DeliveryMode;
-use mz_sink_protocol::session::{Outcome, SessionError};
+use mz_sink_core::checkpoint::Checkpoint;
+use mz_sink_core::delivery::DeliveryMode;
+use mz_sink_core::session::{Outcome, SessionError};
 use serde_json::json;
 use tokio::time::{sleep, timeout};
 
@@ -165,7 +165,7 @@ async fn a_worker_that_waits_for_a_quota_learns_that_it_was_replaced() {
 async fn a_command_outlasts_the_commits_of_a_busy_worker() {
     for mode in MODES {
         let sink = backlog(mode, Origin::Replay).await;
-        let tag = || mz_sink_protocol::ledger::tag(sink.service().checkpoint.as_ref().unwrap());
+        let tag = || mz_sink_core::ledger::tag(sink.service().checkpoint.as_ref().unwrap());
         let before = tag();
         sink.service().lost_claims = 200;
         assert!(sink.replay(PLENTY, Stop::Quota).await, "{mode:?}");

@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use mz_sink_core::batch::{BatchRows, Failure, SinkError};
+use mz_sink_core::chunk::Value;
+use mz_sink_core::delivery::{AWAITS_RECORD, DeliveryMode};
+use mz_sink_core::types::View;
 use mz_sink_driver::{CheckpointStore, Hooks, Page, ReadBack, Sink, Traffic};
-use mz_sink_protocol::batch::{BatchRows, Failure, SinkError};
-use mz_sink_protocol::chunk::Value;
-use mz_sink_protocol::delivery::{AWAITS_RECORD, DeliveryMode};
-use mz_sink_protocol::types::View;
 
 use super::source::{Change, Rows};
 use crate::support::failure;

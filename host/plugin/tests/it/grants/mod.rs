@@ -9,12 +9,12 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
+use mz_sink_core::batch::SinkError;
 use mz_sink_http::{
     Binding, HttpClient, HttpError, HttpGrant, HttpOptions, HttpPolicy, Request, Secret,
     SigningRule, SigningScheme,
 };
 use mz_sink_postgres::PostgresClient;
-use mz_sink_protocol::batch::SinkError;
 use mz_sink_sandbox::budget::Budget;
 use mz_sink_sandbox::{Engine, EngineOptions, Limits, PluginOptions, PluginSink, SinkComponent};
 use serde_json::json;

@@ -3,11 +3,11 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use mz_sink_core::batch::{BatchInfo, BatchRows, PullError};
+use mz_sink_core::chunk::{Chunk, Values};
+use mz_sink_core::types::{Column, ColumnType, View};
 use mz_sink_http::HttpClient;
 use mz_sink_postgres::PostgresClient;
-use mz_sink_protocol::batch::{BatchInfo, BatchRows, PullError};
-use mz_sink_protocol::chunk::{Chunk, Values};
-use mz_sink_protocol::types::{Column, ColumnType, View};
 use mz_sink_redis::RedisClient;
 use mz_sink_sandbox::{
     Capabilities, CapabilityRegistry, Engine, EngineOptions, Limits, LoadError, PluginOptions,

@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use mz_sink_core::batch::BatchInfo;
+use mz_sink_core::chunk::Chunk;
+use mz_sink_core::dead_letter::{Entry, KEY_VIOLATION, Refused};
+use mz_sink_core::keys::{correlation_key, key_text};
+use mz_sink_core::types::{Frontier, Timestamp, View};
 use mz_sink_driver::OpenLetters;
-use mz_sink_protocol::batch::BatchInfo;
-use mz_sink_protocol::chunk::Chunk;
-use mz_sink_protocol::dead_letter::{Entry, KEY_VIOLATION, Refused};
-use mz_sink_protocol::keys::{correlation_key, key_text};
-use mz_sink_protocol::types::{Frontier, Timestamp, View};
 use serde_json::{Value, json};
 use tokio::task::spawn_blocking;
 

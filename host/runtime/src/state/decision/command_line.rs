@@ -4,8 +4,8 @@
 //! to change that sink. An edit of a file does, and so does a flag that names the id.
 
 use mz_sink_config::provenance::CommandLine;
+use mz_sink_core::owner::{Claimed, Routing};
 use mz_sink_message::names::quoted;
-use mz_sink_protocol::owner::{Claimed, Routing};
 
 use super::differ;
 use crate::state::facts::{Facts, Stored};

@@ -1,7 +1,7 @@
 //! Assigns a sink its partition of a configured ledger or dead-letter store. The first partition,
 //! which is named by the plain sink id, stays with the sink that used it first.
 
-use mz_sink_protocol::owner::{Owner, Stamp};
+use mz_sink_core::owner::{Owner, Stamp};
 
 use super::Verdict;
 use crate::state::facts::{Facts, NamedDeadLetters};

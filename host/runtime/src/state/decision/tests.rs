@@ -1,9 +1,9 @@
 #![allow(clippy::unwrap_used)]
 
 use mz_sink_config::provenance::{CommandLine, Overridden};
-use mz_sink_protocol::ledger::Manifest;
-use mz_sink_protocol::owner::{Hex, Origin};
-use mz_sink_protocol::types::View;
+use mz_sink_core::ledger::Manifest;
+use mz_sink_core::owner::{Hex, Origin};
+use mz_sink_core::types::View;
 
 use super::*;
 use crate::state::facts::{Configured, NamedDeadLetters};

@@ -1,7 +1,7 @@
 //! A sink that declares `v text not null` and `total numeric`, on views that change around them.
 
 use e2e::{Host, PATIENCE};
-use mz_sink_protocol::dead_letter::Letters;
+use mz_sink_core::dead_letter::Letters;
 use serde_json::{Value, json};
 
 use super::{FAST, ORDERS, Site};

@@ -5,7 +5,7 @@ use std::time::Duration;
 use e2e::World;
 use futures::{StreamExt, TryStreamExt};
 use materialize_sim::{Control, Failure, Logins};
-use mz_sink_protocol::retry::RetryPolicy;
+use mz_sink_core::retry::RetryPolicy;
 use mz_sink_subscribe::{Batch, Subscribe};
 
 use super::in_time;

@@ -3,17 +3,17 @@
 use std::time::Duration;
 
 use mz_sink_admin::LastVerification;
+use mz_sink_core::catalog::CatalogError;
+use mz_sink_core::checkpoint::Checkpoint;
+use mz_sink_core::dead_letter::Entry;
+use mz_sink_core::ledger::Gap;
+use mz_sink_core::recovery::Recovery;
+use mz_sink_core::release::resume_as_of;
+use mz_sink_core::session::SessionError;
+use mz_sink_core::types::CLOSED;
 use mz_sink_driver::Standing;
 use mz_sink_message::plural::counted;
 use mz_sink_message::{Audience, Message, short_command};
-use mz_sink_protocol::catalog::CatalogError;
-use mz_sink_protocol::checkpoint::Checkpoint;
-use mz_sink_protocol::dead_letter::Entry;
-use mz_sink_protocol::ledger::Gap;
-use mz_sink_protocol::recovery::Recovery;
-use mz_sink_protocol::release::resume_as_of;
-use mz_sink_protocol::session::SessionError;
-use mz_sink_protocol::types::CLOSED;
 use mz_sink_runtime::deployment::DeployedSink;
 use mz_sink_runtime::ledger::SinkLedger;
 use mz_sink_runtime::{Deployment, Failure, check, checkpoint_ops, dead_letters};

@@ -10,10 +10,10 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use mz_sink_admin::health::{Evidence, Health};
 use mz_sink_compare::verification::Verification;
+use mz_sink_core::types::CLOSED;
 use mz_sink_health::verdict::{CheckpointState, Process, Reason, State, Verdict, verdict};
 use mz_sink_message::redact::HIDDEN;
 use mz_sink_message::{Audience, Message};
-use mz_sink_protocol::types::CLOSED;
 use mz_sink_runtime::Failure;
 use mz_sink_runtime::last_run::{LastRun, RunOutcome};
 use mz_sink_runtime::route::Route;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use mz_sink_admin::health::Health;
 use mz_sink_admin::{LastVerification, Status};
-use mz_sink_protocol::ledger::Gap;
+use mz_sink_core::ledger::Gap;
 use serde::Serialize;
 use serde_json::Value;
 
