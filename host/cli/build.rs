@@ -9,9 +9,13 @@ const COMMIT_VARIABLE: &str = "MZ_WASM_SINK_COMMIT";
 
 fn main() {
     println!("cargo::rerun-if-env-changed={COMMIT_VARIABLE}");
-    let named = env::var(COMMIT_VARIABLE).ok().filter(|it| !it.is_empty());
+    let named = env::var(COMMIT_VARIABLE)
+        .ok()
+        .filter(|value| !value.is_empty());
     let commit = named.or_else(packaged_commit).or_else(checked_out_commit);
-    let suffix = commit.map(|it| format!(" ({it:.7})")).unwrap_or_default();
+    let suffix = commit
+        .map(|commit| format!(" ({commit:.7})"))
+        .unwrap_or_default();
     let version = env!("CARGO_PKG_VERSION");
     println!("cargo::rustc-env=MZ_WASM_SINK_VERSION={version}{suffix}");
 

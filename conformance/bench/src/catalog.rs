@@ -66,7 +66,8 @@ pub async fn measure(arguments: &Arguments) -> anyhow::Result<()> {
         arguments.sinks,
         started.elapsed()
     );
-    let (skipped, logins) = (control.statements().len(), control.logins());
+    let skipped = control.statements().len();
+    let logins = control.logins();
     tokio::time::sleep(Duration::from_secs(arguments.seconds)).await;
     ensure!(host.runs()?, "{}", host.output());
     let statements = control.statements();

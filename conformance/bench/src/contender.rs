@@ -140,7 +140,8 @@ impl Contender {
         let (turbopuffer, turbopuffer_url) =
             Process::server(&mut Command::new(binaries.join("turbopuffer-sim")))?;
         let client = reqwest::Client::new();
-        let (mut target_url, mut proxies) = (turbopuffer_url.clone(), Vec::new());
+        let mut target_url = turbopuffer_url.clone();
+        let mut proxies = Vec::new();
         if self.is_distant {
             target::delay_writes(&client, &turbopuffer_url, WRITE_DELAY_MS).await?;
             for url in [&mut materialize_url, &mut target_url] {
@@ -211,10 +212,8 @@ impl Contender {
         }
         let seconds = started.elapsed().as_secs_f64();
         usage = process.usage().unwrap_or(usage);
-        let (materialize_cpu, turbopuffer_cpu) = (
-            materialize.usage()?.cpu_seconds,
-            turbopuffer.usage()?.cpu_seconds,
-        );
+        let materialize_cpu = materialize.usage()?.cpu_seconds;
+        let turbopuffer_cpu = turbopuffer.usage()?.cpu_seconds;
         let written = target::written(&client, &turbopuffer_url).await?;
         target::check_count(&client, &turbopuffer_url, rows, namespaces).await?;
         Ok(Run {

@@ -119,7 +119,8 @@ async fn run(arguments: &Arguments, program: &Program) -> anyhow::Result<Run> {
     let probe = probe.await??;
     let table = probe.world.table(&[("k", "int"), ("v", "text")]).await?;
     prove_key(&probe.world, &table.name)?;
-    let (url, store) = (probe.world.url(), probe.server.url());
+    let url = probe.world.url();
+    let store = probe.server.url();
     let tenant = format!(
         "objects = ['materialize.public.*']\nmaterialize.url = '{url}'\ngrants.http = ['{store}']"
     );
@@ -143,7 +144,8 @@ async fn run(arguments: &Arguments, program: &Program) -> anyhow::Result<Run> {
         let stores = directory.kv.server.all();
         stores.values().map(|store| store.version).sum()
     };
-    let (before, started) = ((commits(), process::usage(host.id())?), Instant::now());
+    let before = (commits(), process::usage(host.id())?);
+    let started = Instant::now();
     let mut latencies = Vec::new();
     for sample in 0..arguments.samples {
         tokio::time::sleep(PAUSE).await;
@@ -155,7 +157,7 @@ async fn run(arguments: &Arguments, program: &Program) -> anyhow::Result<Run> {
             old.into_iter().chain([(row(sample), 1)]).collect(),
         )?;
         tokio::task::block_in_place(|| {
-            while probe.stored()?.is_none_or(|it| it.frontier <= time) {
+            while probe.stored()?.is_none_or(|stored| stored.frontier <= time) {
                 ensure!(closed.elapsed() < PATIENCE, "{}", host.output());
                 std::thread::sleep(POLL);
             }

@@ -38,7 +38,8 @@ impl DelayProxy {
         let port = listener.local_addr()?.port();
         ensure!(url.set_port(Some(port)).is_ok(), "the URL has no host");
         let round_trips = Arc::new(AtomicU64::new(0));
-        let (mut task, counter) = (JoinSet::new(), round_trips.clone());
+        let mut task = JoinSet::new();
+        let counter = round_trips.clone();
         task.spawn(async move {
             let mut connections = JoinSet::new();
             while let Ok((client, _)) = listener.accept().await {
@@ -75,7 +76,8 @@ async fn relay(
     let mut server = TcpStream::connect(&*server).await?;
     client.set_nodelay(true)?;
     server.set_nodelay(true)?;
-    let ((requests, to_client), (responses, to_server)) = (client.split(), server.split());
+    let (requests, to_client) = client.split();
+    let (responses, to_server) = server.split();
     let is_clients_turn = AtomicBool::new(true);
     let on_request = || {
         if is_clients_turn.swap(false, Ordering::Relaxed) {

@@ -64,7 +64,8 @@ pub async fn measure(built: &Built, lineup: &Lineup, rows: u64) -> anyhow::Resul
 
 /// Runs the program until it has committed the snapshot to a store that discards it.
 async fn through_program(program: &Program, url: &str) -> anyhow::Result<()> {
-    let (folder, store) = (tempfile::tempdir()?, BlindStore::start().await?);
+    let folder = tempfile::tempdir()?;
+    let store = BlindStore::start().await?;
     let config = folder.path().join("bench.toml");
     let settings = format!(
         "version = 2\nsink_id = 'bench'\nmaterialize.url = '{url}'\ngrants.http = ['{store}']\n\

@@ -92,10 +92,12 @@ pub async fn measure(arguments: &Arguments, built: &Built, python: &Path) -> Res
         if has(Workload::Commit) {
             bench.commits().await?;
         }
-        for &tenants in arguments.tenants.iter().filter(|_| has(Workload::Tenants)) {
-            let run = bench.snapshot(tenants * ROWS_PER_TENANT, tenants).await?;
-            let ratio = run.seconds / (tenants as f64 * SECONDS_PER_TENANT);
-            println!("  {tenants} tenants: {run}; {ratio:.2} times its writes alone (aim 1.4)");
+        if has(Workload::Tenants) {
+            for &tenants in arguments.tenants.iter() {
+                let run = bench.snapshot(tenants * ROWS_PER_TENANT, tenants).await?;
+                let ratio = run.seconds / (tenants as f64 * SECONDS_PER_TENANT);
+                println!("  {tenants} tenants: {run}; {ratio:.2} times its writes alone (aim 1.4)");
+            }
         }
         if has(Workload::Single) {
             let sink = bench.snapshot(arguments.embedded_rows, 0).await?;
@@ -176,7 +178,8 @@ impl Bench<'_> {
         }
         // Maintenance follows the first commit, and the log entries of the snapshot must have passed.
         tokio::time::sleep(Duration::from_secs(2)).await;
-        let (started, requests) = (Instant::now(), self.service.requests());
+        let started = Instant::now();
+        let requests = self.service.requests();
         let time = insert(1)?;
         let is_done = async || Ok(self.frontier(&url).await? > time);
         let run = self.wait(&mut sink, CHANGED_TENANTS, (started, requests), is_done);
@@ -201,7 +204,8 @@ impl Bench<'_> {
     async fn loader(&self, python: &Path, rows: u64) -> Result<Run> {
         let (_materialize, source) = self.materialize(rows, 0)?;
         let (_turbopuffer, url) = self.turbopuffer()?;
-        let (started, requests) = (Instant::now(), self.service.requests());
+        let started = Instant::now();
+        let requests = self.service.requests();
         let mut loader = Process::start(
             Command::new(python)
                 .arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("python/embedding_loader.py"))

@@ -111,7 +111,8 @@ async fn run(program: &Program, sink: &str, binaries: &Path, cache: &Path) -> Re
 
     let mut command = program.run(&config);
     command.arg("--once").env("XDG_CACHE_HOME", cache);
-    let (started, cpu_before) = (Instant::now(), process::reaped_cpu_seconds()?);
+    let started = Instant::now();
+    let cpu_before = process::reaped_cpu_seconds()?;
     let mut process = Process::start(&mut command)?;
     let mut run = Run::default();
     while !process.has_succeeded()? {

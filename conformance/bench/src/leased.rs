@@ -79,7 +79,8 @@ async fn run(arguments: &Arguments, program: &Program, rows: u64) -> Result<Run>
     let control = materialize.control();
     create_table(&control, rows)?;
     control.set_proved_key(TABLE, &[0])?;
-    let (store, folder) = (BlindStore::start().await?, tempfile::tempdir()?);
+    let store = BlindStore::start().await?;
+    let folder = tempfile::tempdir()?;
     let config = folder.path().join("mz-wasm-sink.toml");
     let settings = format!(
         "version = 2\nsink_id = 'bench'\nmaterialize.url = '{}'\nsource.object = '{TABLE}'

@@ -27,7 +27,8 @@ pub struct Lineup {
 impl Lineup {
     /// Returns, for each round, whether it counts.
     pub fn rounds(&self) -> impl Iterator<Item = bool> {
-        let (warm_up, rounds) = (self.warm_up, self.rounds.get());
+        let warm_up = self.warm_up;
+        let rounds = self.rounds.get();
         (1..=warm_up + rounds).map(move |round| {
             if round > warm_up {
                 eprintln!("round {}/{rounds}", round - warm_up);

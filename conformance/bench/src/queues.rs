@@ -182,9 +182,11 @@ impl Arguments {
                 .any(|sql| sql.starts_with("FETCH"))
         };
         until(&mut process, is_reading).await?;
-        let (started, before) = (Instant::now(), process.usage()?);
-        let is_committed =
-            || std::fs::read_to_string(&checkpoint).is_ok_and(|it| it.contains(r#""frontier":""#));
+        let started = Instant::now();
+        let before = process.usage()?;
+        let is_committed = || {
+            std::fs::read_to_string(&checkpoint).is_ok_and(|text| text.contains(r#""frontier":""#))
+        };
         until(&mut process, is_committed).await?;
         Ok(Run {
             seconds: started.elapsed().as_secs_f64(),
@@ -235,7 +237,7 @@ impl Subscription {
             let request = self.client.post(format!("{}:pull", self.url)).json(&pull);
             let response: Value = request.send().await?.error_for_status()?.json().await?;
             let messages = response["receivedMessages"].as_array();
-            let Some(messages) = messages.filter(|it| !it.is_empty()) else {
+            let Some(messages) = messages.filter(|messages| !messages.is_empty()) else {
                 self.client.delete(&self.url).send().await?;
                 return Ok(bodies);
             };

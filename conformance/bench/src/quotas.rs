@@ -159,17 +159,16 @@ impl Arguments {
     }
 
     async fn writes(&self) -> Result<()> {
-        let (quota, requests) = (Quota::Requests(WRITES_PER_SECOND), 4000);
+        let quota = Quota::Requests(WRITES_PER_SECOND);
+        let requests = 4000;
         let webhook = Gateway::start(Backend::Webhook, quota, WEBHOOK_LATENCY).await?;
         let url = &webhook.url;
         let settings = format!("checkpoint.store = 'file:checkpoint'\nsink.url = '{url}'");
         self.run("webhook", requests, &[url], &settings).await?;
 
         // Each tenant takes one write to create its namespace, and one for its row.
-        let (tenants, (_server, url)) = (
-            requests / 2,
-            self.server("turbopuffer-sim", &["--latency"])?,
-        );
+        let tenants = requests / 2;
+        let (_server, url) = self.server("turbopuffer-sim", &["--latency"])?;
         let turbopuffer =
             Gateway::start(Backend::Proxy(url.clone()), quota, Duration::ZERO).await?;
         let settings = turbopuffer_settings(&turbopuffer.url, "bench-{id}");
@@ -194,7 +193,8 @@ impl Arguments {
             max_texts: service.max_texts,
         };
         let gateway = Gateway::start(backend, service.quota, service.latency).await?;
-        let (rows, client) = (self.rows, reqwest::Client::new());
+        let rows = self.rows;
+        let client = reqwest::Client::new();
         let run = async |grant: &str, settings: String| {
             let settings = format!(
                 "{settings}\n[[sink.transforms]]\nattribute = 'meaning'\nsources = ['note']\nendpoint = '{}'\n\
@@ -253,7 +253,8 @@ impl Arguments {
             .control()
             .apply("bench", (0..rows).map(row).collect())?;
         let folder = tempfile::tempdir()?;
-        let (file, log) = (folder.path().join("bench.toml"), folder.path().join("log"));
+        let file = folder.path().join("bench.toml");
+        let log = folder.path().join("log");
         let config = format!(
             "sink_id = 'bench'\nmaterialize.url = '{}'\nsource = {{ object = 'bench', key = 'id', key_check = 'trust' }}\ngrants.http = {}\n{settings}",
             materialize.url(),
@@ -265,7 +266,8 @@ impl Arguments {
         let outcome = Process::start(command.stderr(std::fs::File::create(&log)?))?
             .finished()
             .await;
-        let (ended, log) = (Instant::now(), std::fs::read_to_string(log)?);
+        let ended = Instant::now();
+        let log = std::fs::read_to_string(log)?;
         ensure!(
             outcome.is_ok() && !log.contains("retr"),
             "{sink} has failed or retried:\n{log}"

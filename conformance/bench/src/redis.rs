@@ -180,7 +180,8 @@ impl Bench<'_> {
     async fn commit_changes(&self, entrant: &Entrant<'_, ()>) -> Result<Run> {
         let materialize =
             materialize_sim::Server::start(materialize_sim::Options::default()).await?;
-        let (url, mut source) = (materialize.url(), Source::new(materialize.control())?);
+        let url = materialize.url();
+        let mut source = Source::new(materialize.control())?;
         let program = match entrant {
             Entrant::Sink(program) => program,
             Entrant::Baseline(..) => &self.programs[0],
@@ -242,7 +243,8 @@ impl Bench<'_> {
 
     /// Measures `work`, which returns the CPU seconds of its client.
     async fn timed(&self, work: impl Future<Output = Result<f64>>) -> Result<Run> {
-        let (started, before) = (Instant::now(), self.server_cpu_seconds().await?);
+        let started = Instant::now();
+        let before = self.server_cpu_seconds().await?;
         let cpu_seconds = work.await?;
         Ok(Run {
             seconds: started.elapsed().as_secs_f64(),

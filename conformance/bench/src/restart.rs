@@ -70,7 +70,8 @@ impl<'a> Site<'a> {
             tick: Duration::from_secs(1),
             ..materialize_sim::Options::default()
         });
-        let (world, receiver) = (world.await?, BlindStore::start().await?);
+        let world = world.await?;
+        let receiver = BlindStore::start().await?;
         let control = world.control().context("no simulator")?;
         let mut tables = Vec::new();
         for _ in 0..TABLES {
@@ -78,7 +79,8 @@ impl<'a> Site<'a> {
             control.set_proved_key(&table.name, &[0])?;
             tables.push(table);
         }
-        let (root, url) = (world.file("directory"), receiver.url());
+        let root = world.file("directory");
+        let url = receiver.url();
         for folder in ["tenants", "sinks/acme"] {
             std::fs::create_dir_all(root.join(folder))?;
         }

@@ -56,7 +56,8 @@ pub async fn measure(arguments: &Arguments) -> anyhow::Result<()> {
     println!("answers of JSON are searched with {rate:.0} MB/s");
 
     let url = serve().await?;
-    let (with, without) = (client(&url, true)?, client(&url, false)?);
+    let with = client(&url, true)?;
+    let without = client(&url, false)?;
     let mut times = [Vec::new(), Vec::new()];
     for _ in 0..arguments.rounds {
         for (client, times) in [&without, &with].into_iter().zip(&mut times) {

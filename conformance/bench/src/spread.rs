@@ -35,7 +35,8 @@ impl Spread {
 impl fmt::Display for Spread {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { median, min, max } = self;
-        let (digits, width) = (f.precision().unwrap_or(0), f.width().unwrap_or(0));
+        let digits = f.precision().unwrap_or(0);
+        let width = f.width().unwrap_or(0);
         let text = format!("{median:.digits$} ({min:.digits$}..{max:.digits$})");
         write!(f, "{text:>width$}")
     }

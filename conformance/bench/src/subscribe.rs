@@ -53,7 +53,8 @@ pub async fn measure(arguments: &Arguments) -> anyhow::Result<()> {
         "peak MiB"
     );
     let report = |name: &str, (seconds, peak): (f64, u64), baseline: f64| {
-        let (rate, ratio) = (rows as f64 / seconds, baseline / seconds);
+        let rate = rows as f64 / seconds;
+        let ratio = baseline / seconds;
         println!("{name:<34} {rate:>10.0} {ratio:>6.2} {:>9.0}", mib(peak));
     };
     // Python goes first, because a child inherits the peak memory of this process.

@@ -111,7 +111,8 @@ impl Site<'_> {
         let control = materialize.control();
         create_table(&control, 3)?;
         control.set_proved_key(TABLE, &[0])?;
-        let (endpoint, folder) = (BlindStore::slow(BATCH).await?, tempfile::tempdir()?);
+        let endpoint = BlindStore::slow(BATCH).await?;
+        let folder = tempfile::tempdir()?;
         let server = if self.sink == "redis" {
             self.redis.url()
         } else {
@@ -225,7 +226,8 @@ grants.http = ['{endpoint}']\nsink.url = '{endpoint}'\n{}",
         config: &Path,
     ) -> Result<(Duration, Process)> {
         let epoch = async || self.checkpoint().await.map(|found| found.epoch);
-        let (before, started) = (epoch().await, Instant::now());
+        let before = epoch().await;
+        let started = Instant::now();
         let mut command = program.command(arguments, config);
         let mut process = Process::start(command.stdout(Stdio::null()).stderr(Stdio::null()))?;
         while started.elapsed() < TIMEOUT && epoch().await <= before {

@@ -44,7 +44,8 @@ pub async fn check_count(
     rows: u64,
     namespaces: u64,
 ) -> anyhow::Result<()> {
-    let (mut counts, mut cursor) = (Vec::new(), Some(String::new()));
+    let mut counts = Vec::new();
+    let mut cursor = Some(String::new());
     while let Some(query) = cursor {
         let request = client.get(format!("{url}/v1/namespaces{query}"));
         let list: Value = request.send().await?.json().await?;
@@ -62,7 +63,8 @@ pub async fn check_count(
             .as_str()
             .map(|next| format!("?cursor={next}"));
     }
-    let (found, documents) = (counts.len() as u64, counts.iter().sum::<u64>());
+    let found = counts.len() as u64;
+    let documents = counts.iter().sum::<u64>();
     ensure!(
         (found, documents) == (namespaces, rows),
         "found {documents} documents in {found} namespaces instead of {rows} in {namespaces}"

@@ -106,7 +106,8 @@ async fn watched(
     let mut page = client.get("http://localhost/api/v1/events").send().await?;
     let reading = tokio::spawn(async move { while let Ok(Some(_)) = page.chunk().await {} });
     let before = process::usage(host.id())?;
-    let (mut longest, mut size) = (Duration::ZERO, 0);
+    let mut longest = Duration::ZERO;
+    let mut size = 0;
     for _ in 0..arguments.seconds {
         let started = Instant::now();
         let answer = client.get("http://localhost/metrics").send().await?;

@@ -60,7 +60,8 @@ enum Part {
 
 /// Measures everything and prints it.
 pub async fn measure(arguments: &Arguments) -> anyhow::Result<()> {
-    let (built, lineup) = (&arguments.built, &arguments.lineup);
+    let built = &arguments.built;
+    let lineup = &arguments.lineup;
     let programs = lineup.programs(built.program(), "turbopuffer");
     for program in &programs {
         // Compiles the component, if it is not in the cache yet.

@@ -88,7 +88,8 @@ pub async fn measure(arguments: &Arguments) -> Result<()> {
 
 async fn postgres(arguments: &Arguments, materialize: &str) -> Result<()> {
     let cluster = Cluster::start(Options::default()).await?;
-    let (mut sinks, mut url) = (Vec::new(), String::new());
+    let mut sinks = Vec::new();
+    let mut url = String::new();
     for program in arguments.programs("postgres") {
         let database = cluster.database().await?;
         url = database.url();
@@ -160,7 +161,8 @@ fn copy_both(cluster: &Cluster, postgres: &str, materialize: &str) -> Result<f64
 
 async fn turbopuffer(arguments: &Arguments, materialize: &str) -> Result<()> {
     let client = reqwest::Client::new();
-    let (mut sinks, mut emulators) = (Vec::new(), Vec::new());
+    let mut sinks = Vec::new();
+    let mut emulators = Vec::new();
     for program in arguments.programs("turbopuffer") {
         let mut server = Command::new(arguments.binaries.join("turbopuffer-sim"));
         let (emulator, url) = Process::server(&mut server)?;

@@ -105,7 +105,8 @@ impl Arguments {
     /// Measures from the first event to the last one.
     async fn run(&self, entrant: &Entrant<'_, Baseline>, in_flight: usize) -> anyhow::Result<Run> {
         let endpoint = BlindStore::slow(Duration::from_millis(self.answer_ms)).await?;
-        let (url, events) = (endpoint.url(), self.events);
+        let url = endpoint.url();
+        let events = self.events;
         let folder = tempfile::tempdir()?;
         let mut materialize = None;
         let mut process = match entrant {
@@ -175,10 +176,14 @@ pub async fn send(requests: Requests) -> anyhow::Result<()> {
         events,
         in_flight,
     } = requests;
-    let (client, next) = (reqwest::Client::new(), Arc::new(AtomicU64::new(0)));
+    let client = reqwest::Client::new();
+    let next = Arc::new(AtomicU64::new(0));
     let key = "0".repeat(64);
     let senders = (0..in_flight).map(|_| {
-        let (client, next, url, key) = (client.clone(), next.clone(), url.clone(), key.clone());
+        let client = client.clone();
+let next = next.clone();
+let url = url.clone();
+let key = key.clone();
         tokio::spawn(async move {
             loop {
                 let id = next.fetch_add(1, Ordering::Relaxed);

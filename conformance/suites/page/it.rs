@@ -105,7 +105,8 @@ fn fleet(sinks: usize) -> Fleet {
             record.progress.record_warning("attack", *attack);
         }
         if sink == 7 {
-            let (stored, undelivered) = (5, 2);
+            let stored = 5;
+            let undelivered = 2;
             record.progress.set(Some(u64::MAX), None, 0, 0);
             record.is(Activity::Running);
             record.set_target("the index orders".into());

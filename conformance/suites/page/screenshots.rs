@@ -63,7 +63,8 @@ fn started([name, component, guarantee, target]: [&str; 4]) -> Arc<Record> {
 
 /// Reports what a sink's worker would report in this second.
 fn advance(record: &Record, second: u64, is_outage: bool) {
-    let (progress, name) = (&record.progress, record.name.sink.as_str());
+    let progress = &record.progress;
+    let name = record.name.sink.as_str();
     match name {
         "search" => progress.set_loading(Some((5000 * second, 2_000_000))),
         "customers" if is_outage => record.is(Activity::Paused),
@@ -107,9 +108,11 @@ async fn the_pictures_show_healthy_snapshotting_paused_and_stuck_sinks() {
         ),
         None => (env!("CARGO_TARGET_TMPDIR"), 0),
     };
-    let (fleet, records) = (Fleet::default(), SINKS.map(started));
+    let fleet = Fleet::default();
+    let records = SINKS.map(started);
     records.iter().for_each(|record| fleet.add(record.clone()));
-    let (mut clock, mut second) = (tokio::time::interval(Duration::from_secs(1)), 0);
+    let mut clock = tokio::time::interval(Duration::from_secs(1));
+    let mut second = 0;
     let mut play_a_second = async || {
         clock.tick().await;
         for record in &records {

@@ -260,7 +260,9 @@ async fn every_documented_state_reads_the_same_everywhere() {
         let next_age = cases.get(index + 1).map_or(0, |next| next.age);
         tokio::time::advance(Duration::from_secs(case.age - next_age)).await;
     }
-    let resources = records.iter().map(|it| mz_sink_kubernetes::sink_status(it));
+    let resources = records
+        .iter()
+        .map(|record| mz_sink_kubernetes::sink_status(record));
     let resources: Vec<_> = resources.collect();
 
     let access = Access::default();
@@ -393,10 +395,17 @@ impl Case {
     fn check_resource(&self, status: &Value) {
         assert_eq!(status["state"], self.state);
         let conditions = status["conditions"].as_array().unwrap();
-        let ready = conditions.iter().find(|it| it["type"] == "Ready").unwrap();
+        let ready = conditions
+            .iter()
+            .find(|condition| condition["type"] == "Ready")
+            .unwrap();
         assert_eq!(ready["reason"], self.kubernetes.0, "{status}");
-        let holding = conditions.iter().filter(|it| it["status"] == "True");
-        let holding: BTreeSet<_> = holding.filter_map(|it| it["type"].as_str()).collect();
+        let holding = conditions
+            .iter()
+            .filter(|condition| condition["status"] == "True");
+        let holding: BTreeSet<_> = holding
+            .filter_map(|condition| condition["type"].as_str())
+            .collect();
         let ready = self.is_ready.then_some("Ready");
         let healthy = conditions
             .iter()

@@ -118,10 +118,13 @@ pub fn remaining(share: &Share) -> Result<()> {
         println!("left to --full: {filter}");
     }
     // cargo runs one program at a time, and several of the shorter ones mostly wait.
-    let (mut longest, mut others) = (Vec::new(), Vec::new());
+    let mut longest = Vec::new();
+    let mut others = Vec::new();
     for (name, manifest, mut program) in programs()? {
         configure(&mut program, share)?;
-        let is_covered = covered.iter().any(|it| it.manifest_path == manifest);
+        let is_covered = covered
+            .iter()
+            .any(|package| package.manifest_path == manifest);
         program.arg(if is_covered {
             "--ignored"
         } else {
@@ -212,16 +215,16 @@ fn report(runs: &[Run]) -> Result<()> {
     let sum = |count: fn(&Tally) -> u64| runs.iter().map(|run| count(&run.tally)).sum::<u64>();
     println!(
         "{} tests passed, {} failed, {} ignored",
-        sum(|it| it.passed),
-        sum(|it| it.failed),
-        sum(|it| it.ignored)
+        sum(|result| result.passed),
+        sum(|result| result.failed),
+        sum(|result| result.ignored)
     );
     ensure!(
         runs.iter().all(|run| run.failures.is_empty()),
         "not all tests passed"
     );
     ensure!(
-        sum(|it| it.passed) > 0,
+        sum(|result| result.passed) > 0,
         "no test ran; check the filter, or select the test's own step with --only (see --list)"
     );
     Ok(())

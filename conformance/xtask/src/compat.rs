@@ -15,7 +15,8 @@ const KEPT: [&str; 5] = ["events", "kv-c", "kv-cpp", "kv-rust", "kv-zig"];
 
 /// Writes them anew. Do this before a release.
 pub fn keep() -> Result<()> {
-    let (root, built) = (process::root()?, process::target()?.join("guests"));
+    let root = process::root()?;
+    let built = process::target()?.join("guests");
     if !root.join("wit").join(UNRELEASED).exists() {
         println!("nothing to keep: every version of the contract is released");
         return Ok(());

@@ -12,7 +12,8 @@ use crate::process;
 /// `micromamba`, or if it fails.
 pub fn install(folder: &str, packages: &[&str]) -> Result<Option<PathBuf>> {
     let folder = process::target()?.join(folder);
-    let (done, wanted) = (folder.join("installed"), packages.join(" "));
+    let done = folder.join("installed");
+    let wanted = packages.join(" ");
     if fs::read_to_string(&done).is_ok_and(|found| found == wanted) {
         return Ok(Some(folder));
     }

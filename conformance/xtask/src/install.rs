@@ -40,7 +40,8 @@ pub fn test(only: Option<Source>) -> Result<()> {
 fn test_source(source: Source) -> Result<()> {
     let is_server = matches!(source, Source::Server);
     let name = if is_server { SERVER } else { PROGRAM };
-    let (prefix, packages) = (tempfile::tempdir()?, tempfile::tempdir()?);
+    let prefix = tempfile::tempdir()?;
+    let packages = tempfile::tempdir()?;
     let mut install = process::cargo(&["install", "--locked", "--root"])?;
     install.arg(prefix.path()).current_dir(&prefix);
     install.arg("--target-dir").arg(process::target()?);

@@ -12,7 +12,7 @@ use crate::{cargo_test, kubernetes, process, setup};
 pub fn test() -> Result<Option<&'static str>> {
     let is_root = Path::new("/proc/self")
         .metadata()
-        .is_ok_and(|it| it.uid() == 0);
+        .is_ok_and(|metadata| metadata.uid() == 0);
     if !is_root || !Path::new("/sys/fs/cgroup/memory").is_dir() {
         return Ok(Some("it needs root and cgroup v1"));
     }

@@ -221,7 +221,8 @@ fn as_user(program: &Path, folder: &Path) -> Result<Command> {
     if id(&["-u"])? != 0 {
         return Ok(Command::new(program));
     }
-    let (user, group) = (id(&["-u", "nobody"])?, id(&["-g", "nobody"])?);
+    let user = id(&["-u", "nobody"])?;
+    let group = id(&["-g", "nobody"])?;
     for place in ["", "config", "data", "logs", "tmp"] {
         chown(folder.join(place), Some(user), Some(group))?;
     }

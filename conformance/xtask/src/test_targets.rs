@@ -25,7 +25,8 @@ pub fn check() -> Result<()> {
                 continue;
             }
             let source = fs::read_to_string(folder.join(&file))?;
-            let (name, file) = (&package.name, file.display());
+            let name = &package.name;
+            let file = file.display();
             ensure!(
                 runs_tests || !source.contains("#[cfg(test)]"),
                 "{name}: {file} has unit tests; remove `test = false` from its Cargo.toml"

@@ -205,7 +205,7 @@ fn build_from_debian() -> Result<Toolchain> {
             "a Rust compiler with library sources, from which to build guests",
         )?;
     }
-    let (Some(release), Some(directory)) = (debian_release()?, debian_directory()?) else {
+    let Some((release, directory)) = debian_release()?.zip(debian_directory()?) else {
         bail!("{DEBIAN_RUSTC} and its sources under /usr/src are of different releases");
     };
     let started = Instant::now();

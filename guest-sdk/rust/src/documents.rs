@@ -305,7 +305,8 @@ impl<H: Host, S: DocumentStore> Sink for DocumentSink<H, S> {
         for_each_call(batch, |rows| {
             self.ensure_target(rows[0].view)?;
             let view = &self.views[rows[0].view];
-            let (mut puts, mut deletes) = (Vec::new(), Vec::new());
+            let mut puts = Vec::new();
+            let mut deletes = Vec::new();
             for row in rows {
                 let id = self.store.document_id(&row.key(view)?)?;
                 match row.op {

@@ -108,7 +108,8 @@ impl From<PullError> for Error {
 /// does not quote the input, which could contain row values.
 impl From<serde_json::Error> for Error {
     fn from(error: serde_json::Error) -> Self {
-        let (line, column) = (error.line(), error.column());
+        let line = error.line();
+        let column = error.column();
         let message = format!(
             "the JSON is invalid or has an unexpected type, at line {line}, column {column}"
         );

@@ -187,7 +187,8 @@ impl Change<'_> {
     }
 
     fn cloud_event(&self, transition: &Transition) -> String {
-        let (sink, view) = (path_segment(self.sink_id), path_segment(&self.view.name));
+        let sink = path_segment(self.sink_id);
+        let view = path_segment(&self.view.name);
         let mut attributes = json!({
             "specversion": "1.0",
             "id": self.idempotency_key,

@@ -90,7 +90,8 @@ impl<H: Host, T: EventTarget> Sink for EventSink<H, T> {
     }
 
     fn write<B: Batch>(&mut self, batch: &mut B, _: Option<&str>, _: &str) -> Result {
-        let (Self { host, context }, snapshot_of) = (&*self, batch.info().snapshot_of);
+        let Self { host, context } = &*self;
+        let snapshot_of = batch.info().snapshot_of;
         let resyncs: Vec<_> = (0..context.views.len())
             .map(|view| batch.is_resync(view))
             .collect();

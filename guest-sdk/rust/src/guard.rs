@@ -168,7 +168,8 @@ impl<H: Http> Http for Guard<'_, H> {
     type Exchange = GuardedExchange<H::Exchange>;
 
     fn start(&self, request: Request) -> Result<Self::Exchange, HttpError> {
-        let (fingerprint, unresolved) = (fingerprint(&request), self.unresolved.clone());
+        let fingerprint = fingerprint(&request);
+        let unresolved = self.unresolved.clone();
         let body = request.body.clone();
         let exchange = self.host.start(request);
         let exchange =
@@ -188,7 +189,8 @@ impl<H: Http> Http for Guard<'_, H> {
     }
 
     fn send(&self, request: Request) -> Result<Response, HttpError> {
-        let (fingerprint, body) = (fingerprint(&request), request.body.clone());
+        let fingerprint = fingerprint(&request);
+        let body = request.body.clone();
         let result = self.host.send(request);
         self.unresolved.record(fingerprint, body, result.as_ref());
         result

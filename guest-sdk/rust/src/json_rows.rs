@@ -174,8 +174,11 @@ impl TypedRow<'_> {
     ) -> Result<String, PullError> {
         let kind = if is_snapshot { "snapshot" } else { "change" };
         let quoted = |text| serde_json::to_string::<str>(text).unwrap_or_default();
-        let (sink, name) = (quoted(sink_id), quoted(&view.name));
-        let (time, key, ordinal) = (self.timestamp, self.key(view)?, self.ordinal);
+        let sink = quoted(sink_id);
+        let name = quoted(&view.name);
+        let time = self.timestamp;
+        let key = self.key(view)?;
+        let ordinal = self.ordinal;
         let text = format!(r#"["{kind}",{sink},{name},"{time}",{key},{ordinal}]"#);
         Ok(crate::convergent::digest(&text))
     }

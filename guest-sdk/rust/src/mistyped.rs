@@ -28,7 +28,10 @@ pub fn marked(json: &str) -> String {
 }
 
 fn check(ty: &Type, json: &str, depth: usize) -> bool {
-    let Some(depth) = depth.checked_sub(1).filter(|_| json != "null") else {
+    if json == "null" {
+        return false;
+    }
+    let Some(depth) = depth.checked_sub(1) else {
         return false;
     };
     let string = json

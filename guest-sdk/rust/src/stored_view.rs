@@ -74,7 +74,8 @@ impl StoredView {
     /// write with these two checkpoints removes those views from the sink.
     #[must_use]
     pub fn removed(expected: Option<&str>, next: &str) -> Vec<Self> {
-        let (mut views, kept) = (Self::all(expected), Self::all(Some(next)));
+        let mut views = Self::all(expected);
+        let kept = Self::all(Some(next));
         views.retain(|view| !kept.is_empty() && kept.iter().all(|kept| kept.name != view.name));
         views
     }

@@ -158,7 +158,8 @@ impl Throttle {
         state.all_successes += 1;
         state.successes += 1;
         if state.successes >= state.limit && state.limit < self.max_in_flight {
-            (state.limit, state.successes) = (state.limit + 1, 0);
+            state.limit = state.limit + 1;
+            state.successes = 0;
         }
     }
 
@@ -166,13 +167,15 @@ impl Throttle {
     /// concurrency grows back.
     pub fn shrink(&self) {
         let mut state = self.state();
-        (state.limit, state.successes) = ((state.limit * 2 / 3).max(1), 0);
+        state.limit = (state.limit * 2 / 3).max(1);
+        state.successes = 0;
     }
 
     /// Records a temporary failure, and schedules a pause before the next request. Returns false if
     /// the caller should return the failure to the host instead of retrying.
     pub fn failed(&self, host: &(impl Clock + Log), round: Round, failure: &Failure) -> bool {
-        let (now_ms, is_throttled) = (self.now_ms(host), is_throttling(failure));
+        let now_ms = self.now_ms(host);
+        let is_throttled = is_throttling(failure);
         let mut state = self.state();
         let policy = match (self.is_resumable, is_throttled && state.all_successes > 0) {
             (false, _) => &Policy::LONG,
@@ -225,7 +228,8 @@ impl Throttle {
     }
 
     fn log(&self, host: &impl Log, failure: &Failure, delay_ms: u32) {
-        let (mut state, delay) = (self.state(), delay_ms.to_string());
+        let mut state = self.state();
+        let delay = delay_ms.to_string();
         let now_ms = state.paused_at_ms;
         if is_throttling(failure) {
             if state

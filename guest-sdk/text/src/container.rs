@@ -152,7 +152,8 @@ pub fn token(text: &str, end: u8) -> Option<(Cow<'_, str>, &str)> {
 
 /// Splits after the brace that closes the first one.
 fn braced(text: &str) -> Option<(Cow<'_, str>, &str)> {
-    let (mut rest, mut open) = (&text[1..], 1);
+    let mut rest = &text[1..];
+    let mut open = 1;
     while open > 0 {
         rest = &rest[rest.find(['{', '}', '"'])?..];
         if rest.starts_with('"') {

@@ -135,7 +135,7 @@ pub fn parse_timestamp(text: &[u8], utc: bool) -> Option<i64> {
     } else {
         text
     };
-    if let Some(micros) = usual_timestamp(text).filter(|_| !bc) {
+    if !bc && let Some(micros) = usual_timestamp(text) {
         return Some(micros);
     }
     let space = text.iter().position(|b| *b == b' ')?;
@@ -151,7 +151,8 @@ fn usual_timestamp(text: &[u8]) -> Option<i64> {
         return None;
     }
     let pair = |at: usize, limit: i64| {
-        let (tens, ones) = (head[at].wrapping_sub(b'0'), head[at + 1].wrapping_sub(b'0'));
+        let tens = head[at].wrapping_sub(b'0');
+        let ones = head[at + 1].wrapping_sub(b'0');
         let value = i64::from(tens) * 10 + i64::from(ones);
         (ones < 10 && value < limit).then_some(value)
     };
@@ -205,7 +206,8 @@ fn write_civil(days: i64, out: &mut Vec<u8>) -> bool {
 }
 
 fn write_month_and_day(month: i64, day: i64, out: &mut Vec<u8>) {
-    let ([a, b], [c, d]) = (two_digits(month as u32), two_digits(day as u32));
+    let [a, b] = two_digits(month as u32);
+    let [c, d] = two_digits(day as u32);
     out.extend_from_slice(&[b'-', a, b, b'-', c, d]);
 }
 
@@ -221,7 +223,8 @@ pub fn write_time(micros: i64, out: &mut Vec<u8>) {
     let seconds = micros.div_euclid(MICROS_PER_SECOND);
     write_padded(out, seconds / 3600, 2);
     let in_hour = seconds.rem_euclid(3600) as u32;
-    let ([a, b], [c, d]) = (two_digits(in_hour / 60), two_digits(in_hour % 60));
+    let [a, b] = two_digits(in_hour / 60);
+    let [c, d] = two_digits(in_hour % 60);
     out.extend_from_slice(&[b':', a, b, b':', c, d]);
     let mut fraction = micros.rem_euclid(MICROS_PER_SECOND);
     if fraction != 0 {
@@ -287,7 +290,8 @@ pub fn parse_iso_date(text: &[u8]) -> Option<i64> {
 pub fn parse_iso_timestamp(text: &[u8]) -> Option<i64> {
     let local = text.strip_suffix(b"Z").or(text.strip_suffix(b"+00:00"));
     let mut parts = local.unwrap_or(text).splitn(2, |byte| *byte == b'T');
-    let (date, mut time) = (parts.next()?, parts.next()?);
+    let date = parts.next()?;
+    let mut time = parts.next()?;
     while time.len() > "00:00:00.000000".len() {
         time = time.strip_suffix(b"0")?;
     }

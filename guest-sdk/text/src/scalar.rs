@@ -79,7 +79,8 @@ mod tests {
     #[test]
     fn floats_have_their_shortest_text() {
         let texts = |x: f64| {
-            let (mut narrow, mut wide) = (Vec::new(), Vec::new());
+            let mut narrow = Vec::new();
+            let mut wide = Vec::new();
             write_float32(x, &mut narrow);
             write_float64(x, &mut wide);
             (

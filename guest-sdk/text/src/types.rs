@@ -148,7 +148,7 @@ impl Type {
             }
             scalar => {
                 let known = SCALARS.iter().find(|(ty, ..)| ty == scalar);
-                return write_json_string(known.map_or("other", |it| it.1).as_bytes(), out);
+                return write_json_string(known.map_or("other", |scalar| scalar.1).as_bytes(), out);
             }
         };
         out.extend_from_slice(start.as_bytes());
@@ -184,7 +184,8 @@ fn parse(sql: &str, depth: usize) -> Option<Type> {
     } else if let Some(rest) = sql.strip_prefix("map[text=>") {
         Some(Type::Map(inner(rest.strip_suffix(']')?).into()))
     } else if let Some(rest) = sql.strip_prefix("record(") {
-        let (mut open, mut names) = (0, BTreeSet::new());
+        let mut open = 0;
+        let mut names = BTreeSet::new();
         let fields = rest.strip_suffix(')')?.split_terminator(|character: char| {
             open += i32::from(character == '(') - i32::from(character == ')');
             character == ',' && open == 0
@@ -200,7 +201,9 @@ fn parse(sql: &str, depth: usize) -> Option<Type> {
     } else {
         // Drops a modifier, as in `timestamp(3) with time zone`.
         let name: String = sql.split(['(', ')']).step_by(2).collect();
-        let known = SCALARS.iter().find(|it| it.2.contains(&name.as_str()));
+        let known = SCALARS
+            .iter()
+            .find(|scalar| scalar.2.contains(&name.as_str()));
         known.map(|(ty, ..)| ty.clone())
     }
 }

@@ -76,7 +76,9 @@ impl Audit {
             known.retain(|_, known| now.duration_since(known.at) < KEEP);
             let oldest = known.iter().min_by_key(|(_, known)| known.at);
             let oldest = oldest.map(|(id, _)| id.clone());
-            if let Some(oldest) = oldest.filter(|_| known.len() >= MOST) {
+            if let Some(oldest) = oldest
+                && known.len() >= MOST
+            {
                 known.remove(&oldest);
             }
         }

@@ -96,7 +96,8 @@ impl Evidence {
 
     /// As [`Self::of`], but `error` is set only if it is that of another process.
     pub(crate) fn gather(record: &Record, worker: &Snapshot, seen: &Observation) -> Self {
-        let (progress, audience) = (&record.progress, record.audience());
+        let progress = &record.progress;
+        let audience = record.audience();
         let is_standby = seen.activity == Activity::StandingBy;
         let stuck = progress.stuck(seen);
         // The active process needs a minute of its own failures before it counts as stuck.
@@ -106,7 +107,11 @@ impl Evidence {
         // A worker that another process has fenced says nothing about the sink, even if it never stands by.
         let is_replaced = seen.activity == Activity::Failed
             && (progress.last_error()).is_some_and(|error| error.code == "fenced");
-        let active = record.active().filter(|_| is_standby || is_replaced);
+        let active = if is_standby || is_replaced {
+            record.active()
+        } else {
+            None
+        };
         let active_process = (active.as_ref()).and_then(|active| active.active_process.clone());
         if let Some(mut active) = active {
             let state = active.verdict().state;
@@ -128,9 +133,14 @@ impl Evidence {
         let error = progress.last_error();
         let error = error.filter(|error| lag.is_none_or(|lag| error.ago <= lag));
         let is_new_worker = progress.is_new_worker();
-        let (stale, refused_change) = (progress.staleness(), record.refused_change());
+        let stale = progress.staleness();
+        let refused_change = record.refused_change();
         // A standby does not compare, so its result may be outdated.
-        let compared = progress.verification().filter(|_| !is_standby);
+        let compared = if is_standby {
+            None
+        } else {
+            progress.verification()
+        };
         let mut evidence = Self {
             facts: Facts {
                 process: Process::Reports(seen.activity),
@@ -230,7 +240,9 @@ impl Evidence {
         };
         let mut reason = word(verdict.reason);
         let is_delivering = matches!(verdict.state, State::Running | State::Behind);
-        if let Some((done, total)) = self.load.filter(|_| verdict.state == State::Behind) {
+        if let Some((done, total)) = self.load
+            && verdict.state == State::Behind
+        {
             let percent = done.saturating_mul(100) / total.max(1);
             reason.summary += &format!("; {done} of {total} rows are done ({percent}%)");
         }

@@ -190,7 +190,8 @@ mod tests {
 
     #[test]
     fn a_tenant_sees_only_its_own_current_sinks() {
-        let (fleet, history) = (Fleet::default(), History::default());
+        let fleet = Fleet::default();
+        let history = History::default();
         for name in ["a/kept", "a/removed", "b/other"] {
             add(&fleet, name);
         }
@@ -203,7 +204,8 @@ mod tests {
 
     #[test]
     fn samples_are_limited_and_keep_their_times() {
-        let (fleet, history) = (Fleet::default(), History::default());
+        let fleet = Fleet::default();
+        let history = History::default();
         let early = add(&fleet, "a/early");
         for step in 0..1000 {
             history.sample(&fleet, step * 2000);

@@ -170,8 +170,11 @@ impl Sample {
         Self {
             record: record.clone(),
             verdict: evidence.verdict(),
-            lag: lag(record, worker.committed, seen.activity)
-                .filter(|_| evidence.has_own_lag(seen.activity)),
+            lag: if evidence.has_own_lag(seen.activity) {
+                lag(record, worker.committed, seen.activity)
+            } else {
+                None
+            },
             last_gap: record.progress.last_gap(),
             verified: verified.filter(|last| last.verdict != verification::Verdict::Skipped),
             facts: evidence.facts,
@@ -210,7 +213,11 @@ struct Group {
 impl Group {
     /// Returns the sink that the series is named after, if there is one.
     fn single(&self) -> Option<&Sample> {
-        self.samples.first().filter(|_| !self.is_other)
+        if self.is_other {
+            None
+        } else {
+            self.samples.first()
+        }
     }
 
     fn labels(&self) -> Vec<(&str, &str)> {
@@ -284,7 +291,8 @@ impl Family {
                     }
                 }
                 Values::Times => {
-                    let (mut times, labels) = (Distribution::default(), group.labels());
+                    let mut times = Distribution::default();
+                    let labels = group.labels();
                     for sample in &group.samples {
                         times.add(&sample.record.progress.commits());
                     }

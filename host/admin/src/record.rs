@@ -310,7 +310,11 @@ impl Record {
     pub fn reset_rollout(&self) {
         let retries = self.progress.snapshot().retries;
         let mut state = self.state();
-        let running = state.rollout.started.filter(|_| state.activity.is_none());
+        let running = if state.activity.is_none() {
+            state.rollout.started
+        } else {
+            None
+        };
         state.rollout = Rollout {
             started: running.map(|started| Started { retries, ..started }),
             ..Rollout::default()

@@ -105,9 +105,11 @@ pub fn sockets() -> Result<Vec<PathBuf>, SocketError> {
     let folder = folder()?;
     let own = fs::read_dir(&folder).map_err(io_error(&folder))?;
     // Only root and the user of the service can read this one.
-    let of_service = fs::read_dir(OF_SERVICE)
-        .ok()
-        .filter(|_| folder != Path::new(OF_SERVICE));
+    let of_service = if folder == Path::new(OF_SERVICE) {
+        None
+    } else {
+        fs::read_dir(OF_SERVICE).ok()
+    };
     let entries = own.chain(of_service.into_iter().flatten());
     let paths = entries.flatten().map(|entry| entry.path());
     let mut running: Vec<_> = paths.filter(|path| probe(path)).collect();

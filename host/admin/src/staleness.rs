@@ -28,10 +28,11 @@ struct StoppedSource {
 
 impl From<mz_sink_driver::Staleness> for Stale {
     fn from(staleness: mz_sink_driver::Staleness) -> Self {
-        let (text, age) = (staleness.to_string(), staleness.age());
-        let sources = staleness.sources.into_iter().map(|it| StoppedSource {
-            name: it.name,
-            status: it.status,
+        let text = staleness.to_string();
+        let age = staleness.age();
+        let sources = staleness.sources.into_iter().map(|source| StoppedSource {
+            name: source.name,
+            status: source.status,
         });
         Self {
             object: staleness.object,

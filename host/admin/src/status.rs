@@ -203,9 +203,11 @@ impl Status {
             objects: about.objects.clone(),
             epoch: worker.epoch,
             frontier: (worker.committed != 0).then_some(worker.committed),
-            lag_ms: lag(record, record.progress.current_frontier(), seen.activity)
-                .filter(|_| evidence.has_own_lag(seen.activity))
-                .map(millis),
+            lag_ms: if evidence.has_own_lag(seen.activity) {
+                lag(record, record.progress.current_frontier(), seen.activity).map(millis)
+            } else {
+                None
+            },
             last_commit_ago_ms: worker.since_commit.map(millis),
             history_left_ms: seen.margin_ms,
             is_history_short: worker.is_margin_low,

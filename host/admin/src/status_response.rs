@@ -82,7 +82,11 @@ impl StatusResponse {
             .map(|last| last.message().with_settings_for(&audience));
         let is_waiting = status.is_retrying() || status.stuck.is_some();
         let is_waiting = is_waiting && !matches!(&*status.state, "paused" | "failed");
-        let next_retry = record.progress.next_retry().filter(|_| is_waiting);
+        let next_retry = if is_waiting {
+            record.progress.next_retry()
+        } else {
+            None
+        };
         Self {
             health,
             process: process_name(),

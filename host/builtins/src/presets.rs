@@ -89,7 +89,8 @@ pub(crate) fn opensearch(target: &Target) -> Result<Preset, TargetError> {
         STANDARD.encode(format!("{user}:{password}"))
     });
     let grant = base_url(&url)?;
-    let (url, index) = (Value::from(grant.as_str()), target.collection);
+    let url = Value::from(grant.as_str());
+    let index = target.collection;
     let mut tables = format!(
         "[grants]\nhttp = [{url}]\n\n[sink]\nurl = {url}\nindex = {}\n",
         Value::from(index)

@@ -15,7 +15,13 @@ pub(crate) fn sqs(target: &Target) -> Result<Preset, TargetError> {
     }
     let url = target.url(HTTP)?;
     let queue_url = base_url(&url)?;
-    if url.path().split('/').filter(|it| !it.is_empty()).count() < 2 {
+    if url
+        .path()
+        .split('/')
+        .filter(|segment| !segment.is_empty())
+        .count()
+        < 2
+    {
         return Err(EXPECTED);
     }
     let region = aws_region(&url)
@@ -24,7 +30,11 @@ pub(crate) fn sqs(target: &Target) -> Result<Preset, TargetError> {
         .unwrap_or_else(|| "us-east-1".into());
     // Every request goes to the path `/`, and names the queue in its body.
     let origin = url.origin().ascii_serialization();
-    let identity = aws_identity(target).filter(|_| !(target.is_set)("AWS_ACCESS_KEY_ID"));
+    let identity = if (target.is_set)("AWS_ACCESS_KEY_ID") {
+        None
+    } else {
+        aws_identity(target)
+    };
     let credentials = match &identity {
         Some(identity) => format!("identity = {identity}\n"),
         None => aws_keys(target),
@@ -54,7 +64,9 @@ pub(crate) fn sqs(target: &Target) -> Result<Preset, TargetError> {
 fn aws_region(url: &Url) -> Option<String> {
     let host = url.host_str()?;
     let domains = [".amazonaws.com", ".amazonaws.com.cn", ".api.aws"];
-    let name = domains.iter().find_map(|it| host.strip_suffix(it))?;
+    let name = domains
+        .iter()
+        .find_map(|domain| host.strip_suffix(domain))?;
     match name.split('.').collect::<Vec<_>>()[..] {
         ["queue"] => Some("us-east-1".into()),
         [.., "sqs" | "sqs-fips", region] | [.., region, "vpce"] | [region, "queue"] => {
@@ -73,7 +85,8 @@ fn aws_keys(target: &Target) -> String {
     if (target.is_set)("AWS_SESSION_TOKEN") {
         keys.push(("session_token_secret", "AWS_SESSION_TOKEN"));
     }
-    let (mut rule, mut secrets) = (String::new(), String::new());
+    let mut rule = String::new();
+    let mut secrets = String::new();
     for (setting, variable) in keys {
         let name = variable.to_ascii_lowercase();
         rule += &format!("{setting} = \"{name}\"\n");
@@ -88,7 +101,8 @@ fn aws_identity(target: &Target) -> Option<String> {
     if let Some(role) = variable("AWS_ROLE_ARN")
         && let Some(file) = variable("AWS_WEB_IDENTITY_TOKEN_FILE")
     {
-        let (role, file) = (Value::from(role), absolute(&file));
+        let role = Value::from(role);
+        let file = absolute(&file);
         return Some(format!(
             "{{ type = \"web-identity\", role_arn = {role}, token_file = {file} }}"
         ));
@@ -99,7 +113,8 @@ fn aws_identity(target: &Target) -> Option<String> {
         .or_else(|| variable("AWS_CONTAINER_CREDENTIALS_FULL_URI"))?;
     let token = variable("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE")
         .map(|file| format!(", token_file = {}", absolute(&file)));
-    let (url, token) = (Value::from(url), token.unwrap_or_default());
+    let url = Value::from(url);
+    let token = token.unwrap_or_default();
     Some(format!("{{ type = \"container\", url = {url}{token} }}"))
 }
 
@@ -201,7 +216,9 @@ mod tests {
     /// `environment` is `NAME=VALUE`, separated by spaces.
     fn try_preset(sink: &str, address: &str, environment: &str) -> Result<Preset, TargetError> {
         let variable = |name: &str| {
-            let mut pairs = environment.split(' ').filter_map(|it| it.split_once('='));
+            let mut pairs = environment
+                .split(' ')
+                .filter_map(|pair| pair.split_once('='));
             pairs.find(|pair| pair.0 == name).map(|pair| pair.1.into())
         };
         let sink = Builtin::named(sink).unwrap();

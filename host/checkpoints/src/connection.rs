@@ -63,7 +63,8 @@ impl Connection {
     pub(crate) async fn client(&mut self) -> Result<Session<'_>, StatementError> {
         let open = self.connected.take();
         // After a switchover, only a new connection finds the primary.
-        let open = open.filter(|it| !it.client.is_closed() && !self.info.is_read_only);
+        let open =
+            open.filter(|connection| !connection.client.is_closed() && !self.info.is_read_only);
         let connected = match open {
             Some(connected) => connected,
             None => self.connect().await.map_err(StatementError::NotSent)?,

@@ -280,9 +280,10 @@ impl DeadLetterTable {
 
     /// Returns the ids that are new.
     fn insert(&mut self, entries: &[Entry]) -> Result<BTreeSet<String>, Error> {
-        let ids: Vec<_> = entries.iter().map(|it| it.id.as_str()).collect();
-        let lines: Vec<_> = entries.iter().map(|it| it.line.as_str()).collect();
-        let (ids, lines) = (ids.join(" "), lines.join("\n"));
+        let ids: Vec<_> = entries.iter().map(|entry| entry.id.as_str()).collect();
+        let lines: Vec<_> = entries.iter().map(|entry| entry.line.as_str()).collect();
+        let ids = ids.join(" ");
+        let lines = lines.join("\n");
         let rows = match self.query(INSERT, &[&ids, &lines]) {
             Err(error) if error.is_missing_table() => {
                 let created = self.execute(CREATE, Vec::new());
@@ -313,7 +314,9 @@ impl DeadLetterTable {
     fn compact(&mut self) -> Result<Index, Error> {
         let rows = self.query_if_exists(READ, &[])?;
         let parse = |row: &Row| index::parse(row.try_get::<_, &str>(1).ok()?.as_bytes());
-        let (mut all, mut live, mut superseded) = (Index::default(), Index::default(), Vec::new());
+        let mut all = Index::default();
+        let mut live = Index::default();
+        let mut superseded = Vec::new();
         for entry in rows.iter().filter_map(parse) {
             all.add(&entry);
         }
@@ -333,7 +336,11 @@ impl DeadLetterTable {
     fn clear_violations(&mut self, resolved: &ResolvedViolations) -> Result<(), Error> {
         let rows = self.query_if_exists(SEARCH, &[KEY_VIOLATION, WITHHELD])?;
         let select = |row: &Row| resolved.select(row.try_get::<_, &str>(0).ok()?.as_bytes());
-        let ids: Vec<_> = rows.iter().filter_map(select).map(|it| it.id).collect();
+        let ids: Vec<_> = rows
+            .iter()
+            .filter_map(select)
+            .map(|letter| letter.id)
+            .collect();
         if !ids.is_empty() {
             self.query(DELETE, &[&ids.join(" ")])?;
         }
@@ -378,7 +385,10 @@ impl DeadLetterTable {
         };
         let connection = connected.clone();
         let rows = block_on(async move {
-            let typed: Vec<_> = parameters.iter().map(|it| (it as _, Type::TEXT)).collect();
+            let typed: Vec<_> = parameters
+                .iter()
+                .map(|parameter| (parameter as _, Type::TEXT))
+                .collect();
             let client = &connection.client;
             let rows = Session { client, info }.query(sql, &typed).await;
             rows.map_err(|error| {
@@ -431,7 +441,8 @@ impl TableDeadLetters {
     /// Inserts the dead letters with these lines.
     fn store(&self, lines: &[Vec<u8>]) -> io::Result<()> {
         let entries: Option<Vec<_>> = lines.iter().map(|line| index::parse(line)).collect();
-        let (entries, started) = (entries.ok_or(io::ErrorKind::InvalidData)?, Instant::now());
+        let entries = entries.ok_or(io::ErrorKind::InvalidData)?;
+        let started = Instant::now();
         loop {
             match self.insert(&entries) {
                 // An error stops the worker, which a switchover should not.
@@ -462,7 +473,7 @@ impl TableDeadLetters {
         // Commands delete rows meanwhile, so measure again before refusing.
         let index = match known
             .take()
-            .filter(|it| it.live_bytes_with_all(entries) <= max)
+            .filter(|index| index.live_bytes_with_all(entries) <= max)
         {
             Some(index) => known.insert(index),
             None => known.insert(table.compact()?),

@@ -213,13 +213,15 @@ impl<D: Disk> CheckpointStore for FileCheckpoint<D> {
     }
 
     async fn prepare(&mut self, expected: Option<&str>, next: &str) -> Result<(), SinkError> {
-        let (expected, next) = (expected.map(str::to_owned), next.to_owned());
+        let expected = expected.map(str::to_owned);
+        let next = next.to_owned();
         self.run(move |store| store.prepare_now(expected.as_deref(), &next))
             .await
     }
 
     async fn replace(&mut self, expected: Option<&str>, next: &str) -> Result<(), SinkError> {
-        let (expected, next) = (expected.map(str::to_owned), next.to_owned());
+        let expected = expected.map(str::to_owned);
+        let next = next.to_owned();
         self.run(move |store| store.replace_now(expected.as_deref(), &next))
             .await
     }

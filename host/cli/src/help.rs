@@ -73,13 +73,21 @@ pub fn explained(error: clap::Error) -> clap::Error {
 /// Replaces the list of commands with one list for each group.
 pub fn grouped(command: Command) -> Command {
     let styles = command.get_styles();
-    let (header, literal) = (styles.get_header(), styles.get_literal());
-    let visible = || command.get_subcommands().filter(|it| !it.is_hide_set());
-    let width = visible().map(|it| it.get_name().len()).max().unwrap_or(0);
-    let is_listed = |it: &Command| {
+    let header = styles.get_header();
+    let literal = styles.get_literal();
+    let visible = || {
+        command
+            .get_subcommands()
+            .filter(|subcommand| !subcommand.is_hide_set())
+    };
+    let width = visible()
+        .map(|subcommand| subcommand.get_name().len())
+        .max()
+        .unwrap_or(0);
+    let is_listed = |subcommand: &Command| {
         GROUPS
             .iter()
-            .any(|(_, names)| names.contains(&it.get_name()))
+            .any(|(_, names)| names.contains(&subcommand.get_name()))
     };
     let mut template = String::from("{about}\n\n{usage-heading} {usage}\n");
     for (title, names) in GROUPS {
@@ -87,7 +95,7 @@ pub fn grouped(command: Command) -> Command {
         let listed = names
             .iter()
             .filter_map(|name| command.find_subcommand(name));
-        let others = visible().filter(|it| names.is_empty() && !is_listed(it));
+        let others = visible().filter(|subcommand| names.is_empty() && !is_listed(subcommand));
         for member in listed.chain(others) {
             let about = member
                 .get_about()

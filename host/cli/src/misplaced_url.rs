@@ -37,25 +37,33 @@ pub fn check(mut command: &Command, mut matches: &ArgMatches) -> Result<(), Fail
     while let Some((inner, inner_matches)) = matches.subcommand()
         && let Some(subcommand) = command.find_subcommand(inner)
     {
-        (command, matches) = (subcommand, inner_matches);
+        command = subcommand;
+        matches = inner_matches;
     }
     let found = command
         .get_positionals()
-        .filter_map(|it| matches.get_raw(it.get_id().as_str()))
+        .filter_map(|argument| matches.get_raw(argument.get_id().as_str()))
         .flatten()
-        .find_map(|it| refusal(name, &it.to_string_lossy()));
-    found.map_or(Ok(()), |it| Err(Failure::usage_with("arguments", it)))
+        .find_map(|value| refusal(name, &value.to_string_lossy()));
+    found.map_or(Ok(()), |message| {
+        Err(Failure::usage_with("arguments", message))
+    })
 }
 
 /// Replaces an error of clap that quotes such an argument.
 pub fn hidden(error: clap::Error) -> clap::Error {
     let context = |kind| error.get(kind).map(ToString::to_string);
     let argument = context(ContextKind::InvalidArg);
-    let is_positional = (argument.as_ref()).is_some_and(|it| it.starts_with(['<', '[']));
-    let value = context(ContextKind::InvalidValue).filter(|_| is_positional);
+    let is_positional =
+        (argument.as_ref()).is_some_and(|argument| argument.starts_with(['<', '[']));
+    let value = if is_positional {
+        context(ContextKind::InvalidValue)
+    } else {
+        None
+    };
     let quoted = (value.or(argument)).or_else(|| context(ContextKind::InvalidSubcommand));
     let command = std::env::args_os().nth(1).unwrap_or_default();
-    let Some(message) = quoted.and_then(|it| refusal(&command.to_string_lossy(), &it)) else {
+    let Some(message) = quoted.and_then(|value| refusal(&command.to_string_lossy(), &value)) else {
         return error;
     };
     let layout = message.layout(&Default::default());

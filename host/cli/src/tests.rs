@@ -179,8 +179,8 @@ fn no_command_has_two_arguments_with_one_name() {
     while let Some(command) = commands.pop() {
         let mut seen = std::collections::HashSet::new();
         for argument in command.get_arguments() {
-            let long = argument.get_long().map(|it| format!("--{it}"));
-            let short = argument.get_short().map(|it| format!("-{it}"));
+            let long = argument.get_long().map(|long| format!("--{long}"));
+            let short = argument.get_short().map(|short| format!("-{short}"));
             for name in [Some(argument.get_id().to_string()), long, short]
                 .into_iter()
                 .flatten()

@@ -132,7 +132,8 @@ impl Comparison {
         match change {
             Change::Before(count) => {
                 state.count += count;
-                (state.min_count, state.max_count) = (state.count, state.count);
+                state.min_count = state.count;
+                state.max_count = state.count;
             }
             Change::Put(count) => state.count += count,
             Change::Replace => state.count = 1,
@@ -162,7 +163,8 @@ impl Comparison {
     #[doc(hidden)]
     pub fn merge_duplicates(&mut self) {
         for state in self.keys.values_mut() {
-            (state.min_count, state.max_count) = (state.min_count.min(1), state.max_count.min(1));
+            state.min_count = state.min_count.min(1);
+            state.max_count = state.max_count.min(1);
         }
     }
 
@@ -216,7 +218,8 @@ impl Comparison {
         is_rejected: impl Fn(&[u8], &KeyComparison) -> bool,
         most: usize,
     ) -> (Counts, Vec<Difference>) {
-        let (mut counts, mut differences) = (Counts::default(), Vec::new());
+        let mut counts = Counts::default();
+        let mut differences = Vec::new();
         for (key, state) in self.keys {
             let least = if state.is_expired { 0 } else { state.min_count };
             let missing = least.saturating_sub(state.found);
@@ -238,7 +241,11 @@ impl Comparison {
             counts.extra += extra;
             counts.different += u64::from(is_different);
             if differences.len() < most {
-                let last = state.latest.as_ref().filter(|_| state.count > 0);
+                let last = if state.count > 0 {
+                    state.latest.as_ref()
+                } else {
+                    None
+                };
                 let found = state.wrong.as_ref().or(last).or(state.latest.as_ref());
                 differences.push(Difference {
                     key,
@@ -248,7 +255,11 @@ impl Comparison {
                         _ => Fault::Missing,
                     },
                     view: last.map(|rest| rest.to_vec()),
-                    target: found.filter(|_| state.found > 0).map(|rest| rest.to_vec()),
+                    target: if state.found > 0 {
+                        found.map(|rest| rest.to_vec())
+                    } else {
+                        None
+                    },
                 });
             }
         }

@@ -111,7 +111,8 @@ impl Form {
         let has_key = envelope == Envelope::Upsert;
         let key: &[usize] = if has_key { &view.key } else { &[] };
         let others = (0..view.columns.len()).filter(|column| !key.contains(column));
-        let (mut columns, mut left_out) = (Vec::new(), Vec::new());
+        let mut columns = Vec::new();
+        let mut left_out = Vec::new();
         for index in key.iter().copied().chain(others) {
             let column = &view.columns[index];
             match is_there(&column.name) {

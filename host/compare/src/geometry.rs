@@ -111,7 +111,10 @@ pub(super) fn normalize(text: &str, on_sphere: bool) -> Option<String> {
     let geometry = match text.as_bytes().first()? {
         b'{' => geojson(&serde_json::from_str(text).ok()?)?,
         b'0' => wkb(&mut &hex::decode(text).ok()?[..], MAX_DEPTH)?,
-        _ => wkt(&mut text, 0, false, MAX_DEPTH).filter(|_| text.is_empty())?,
+        _ => {
+            let parsed = wkt(&mut text, 0, false, MAX_DEPTH)?;
+            text.is_empty().then_some(parsed)?
+        }
     };
     let single = match &geometry.parts[..] {
         [only] if geometry.name.starts_with("multi") => only,
@@ -238,7 +241,8 @@ fn wkb(bytes: &mut &[u8], depth: usize) -> Option<Geometry> {
     if header & HAS_SRID != 0 {
         integer(bytes)?;
     }
-    let (iso, code) = ((header & 0xffff) / 1000, (header & 0xffff) % 1000);
+    let iso = (header & 0xffff) / 1000;
+    let code = (header & 0xffff) % 1000;
     let has_z = header & HAS_Z != 0 || iso & 1 != 0;
     let has_m = header & HAS_M != 0 || iso & 2 != 0;
     let read_positions = |bytes: &mut &[u8], code: u32| {
@@ -305,7 +309,8 @@ mod tests {
     #[test]
     fn parts_and_measures_are_kept() {
         // MULTILINESTRING M((1 2 2)), and POLYGON((1 2),(2 1)).
-        let (one, two) = ("000000000000F03F", "0000000000000040");
+        let one = "000000000000F03F";
+        let two = "0000000000000040";
         let measured = format!("010500004001000000010200004001000000{one}{two}{two}");
         let rings = format!("01030000000200000001000000{one}{two}01000000{two}{one}");
         let collection = r#"{"type": "GeometryCollection", "geometries": [

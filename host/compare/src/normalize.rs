@@ -222,7 +222,8 @@ fn sorted_maps(text: &str) -> Option<String> {
     // A stack with one entry for each open brace: the items read so far, and whether they are
     // entries of a map.
     let mut open = vec![(vec![String::new()], false)];
-    let (mut is_quoted, mut is_escaped) = (false, false);
+    let mut is_quoted = false;
+    let mut is_escaped = false;
     for character in text.chars() {
         match (character, is_quoted) {
             ('{', false) => open.push((vec![String::new()], false)),
@@ -244,5 +245,6 @@ fn sorted_maps(text: &str) -> Option<String> {
             }
         }
     }
-    Some(open.pop().filter(|_| open.is_empty())?.0.join(","))
+    let outermost = open.pop()?;
+    open.is_empty().then(|| outermost.0.join(","))
 }

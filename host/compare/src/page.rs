@@ -71,8 +71,10 @@ pub(super) fn for_each_row<'a>(
     page: &'a str,
     mut each: impl FnMut(&PageRow<'a>),
 ) -> Result<Option<PageRow<'a>>, PageError> {
-    let (mut scanner, mut row) = (Scanner(page), PageRow::default());
-    let (mut declaration, mut is_first) = (None, true);
+    let mut scanner = Scanner(page);
+    let mut row = PageRow::default();
+    let mut declaration = None;
+    let mut is_first = true;
     let parsed = scanner.list(*b"[]", |scanner| {
         row.0.clear();
         scanner.list(*b"{}", |scanner| {

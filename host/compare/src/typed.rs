@@ -40,9 +40,11 @@ fn scalar_text(ty: &Type, json: &str) -> String {
             // A target without a date type returns a date as a timestamp at midnight.
             let (date, time) = text.split_once('T').unwrap_or((&text, ""));
             let is_midnight = time.chars().all(|c| "0:.+Z".contains(c));
-            parse_iso_date(date.as_bytes())
-                .filter(|_| is_midnight)
-                .map(Value::Int)
+            if is_midnight {
+                parse_iso_date(date.as_bytes()).map(Value::Int)
+            } else {
+                None
+            }
         }
         Type::Timestamp | Type::TimestampTz => parse_iso_timestamp(text.as_bytes()).map(Value::Int),
         Type::Bytes => {
@@ -96,7 +98,8 @@ pub(super) fn normalize(ty: &Type, text: &str, declared: &[Normalization]) -> Op
 /// Returns the key in the normal form in which typed values are compared. Returns `None` if no key
 /// column is a container or `jsonb`, because the typed form then loses no information.
 pub fn normal_key(view: &View, key: Vec<Option<String>>) -> Option<Vec<Option<String>>> {
-    let (mut key, mut is_lossy) = (Spelling::New.of_key(view, key), false);
+    let mut key = Spelling::New.of_key(view, key);
+    let mut is_lossy = false;
     for (column, value) in view.key.iter().zip(&mut key) {
         let ty = view.columns[*column].ty.value_type();
         if ty.is_container() || ty == Type::Json {

@@ -96,7 +96,8 @@ pub enum Unrepaired {
 impl Unrepaired {
     /// Appends this reason and its remedy to `message`.
     pub fn advise(self, message: Message) -> Message {
-        let (repair, resnapshot) = (command_with("verify", ["--repair"]), command("resnapshot"));
+        let repair = command_with("verify", ["--repair"]);
+        let resnapshot = command("resnapshot");
         let because = |cause: &str| message.clone().append(format!(", and {cause}"));
         match self {
             Self::Disabled => message.advise_with(
@@ -301,7 +302,8 @@ impl Verification {
 
     /// Returns the result as a message, with a remedy if the operator needs to act.
     pub fn message(&self) -> Message {
-        let (message, verify) = (Message::new(self), command("verify"));
+        let message = Message::new(self);
+        let verify = command("verify");
         if !self.leftovers.is_empty() {
             return self.leftovers_message();
         }

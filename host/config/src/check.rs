@@ -97,9 +97,9 @@ fn check_secrets(config: &Config) -> Result<(), Wrong> {
         let checked = secrets::check_of_host(secret, &config.secret_sources);
         checked.map_err(|message| (field, message))?;
     }
-    let of_keys = config.signing.iter().map(|(name, it)| (name, &it.hosts));
+    let of_keys = config.signing.iter().map(|(name, key)| (name, &key.hosts));
     let identities = config.identity_rules.iter();
-    for (name, hosts) in of_keys.chain(identities.map(|(name, it)| (name, &it.hosts))) {
+    for (name, hosts) in of_keys.chain(identities.map(|(name, identity)| (name, &identity.hosts))) {
         check_hosts(&format!("signing.{name}.hosts"), hosts, config)?;
     }
     check_shared_keys(config)?;

@@ -76,7 +76,8 @@ impl Config {
         let mut all = Vec::new();
         let mut add = |field: String, secret| all.extend(Some(field).zip(secret));
         for (name, it) in &self.postgres {
-            let (url, password) = (it.url_secret.as_ref(), it.password_secret.as_ref());
+            let url = it.url_secret.as_ref();
+            let password = it.password_secret.as_ref();
             add(format!("postgres.{name}.url_secret"), url);
             add(format!("postgres.{name}.password_secret"), password);
         }
@@ -101,7 +102,7 @@ impl Config {
             add(format!("signing.{name}.identity.secret"), rule.secret());
         }
         let proxy = self.grants.proxy.as_ref();
-        let password = proxy.and_then(|it| it.password_secret.as_ref());
+        let password = proxy.and_then(|proxy| proxy.password_secret.as_ref());
         add("grants.proxy.password_secret".into(), password);
         [all, self.capabilities.secrets()].concat()
     }

@@ -132,7 +132,10 @@ impl Expander<'_> {
     }
 
     fn reason_to_keep(&self, field: &str, text: &str) -> Option<&'static str> {
-        let first = reference(text).filter(|_| !self.is_strict)?;
+        if self.is_strict {
+            return None;
+        }
+        let first = reference(text)?;
         if is_for_sink(field) {
             let is_whole = first.after.is_empty() && matches!(first.before, "" | "$");
             let is_free_text = !is_whole && !field.ends_with("url") && !field.contains(".headers.");
@@ -149,7 +152,8 @@ impl Expander<'_> {
         text: &str,
         issue: impl Fn(&str) -> Issue,
     ) -> Result<String, Issue> {
-        let (mut expanded, mut rest) = (String::new(), text);
+        let mut expanded = String::new();
+        let mut rest = text;
         while let Some(found) = reference(rest) {
             rest = found.after;
             if let Some(before) = found.before.strip_suffix('$') {

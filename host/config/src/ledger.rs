@@ -77,7 +77,10 @@ impl Config {
             .rsplit('@')
             .next()
             .and_then(|rest| rest.split('?').next());
-        let postgres: Vec<_> = self.postgres_for_sink().map(|(_, it)| &it.url).collect();
+        let postgres: Vec<_> = self
+            .postgres_for_sink()
+            .map(|(_, connection)| &connection.url)
+            .collect();
         json!([server, self.sink, postgres, self.capabilities.0]).to_string()
     }
 

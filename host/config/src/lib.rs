@@ -416,7 +416,10 @@ impl Config {
 
     /// The PostgreSQL connections that the sink can use: all but those of the host's stores.
     pub fn postgres_for_sink(&self) -> impl Iterator<Item = (&String, &PostgresConnection)> {
-        let of_letters = self.dead_letter_store.as_ref().map(|it| &it.connection);
+        let of_letters = self
+            .dead_letter_store
+            .as_ref()
+            .map(|store| &store.connection);
         let of_host = [
             self.checkpoint.connection(),
             self.ledger.connection(),
@@ -464,7 +467,11 @@ impl Config {
     /// An error about one field of this file.
     pub fn wrong(&self, field: &str, message: impl ToString) -> ConfigError {
         let is_granted = GRANTED.iter().any(|section| field.starts_with(section));
-        let of_operator = self.operator_file.as_ref().filter(|_| is_granted);
+        let of_operator = if is_granted {
+            self.operator_file.as_ref()
+        } else {
+            None
+        };
         ConfigError::at(of_operator.unwrap_or(&self.file), None, field, message)
     }
 

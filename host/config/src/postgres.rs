@@ -100,10 +100,8 @@ pub(super) fn desugar_passwords(file: &mut DeTable) -> Result<(), Issue> {
             let Some(value) = connection.remove(format!("password_{origin}").as_str()) else {
                 continue;
             };
-            let (secret, span) = (
-                format!("postgres.{}.password", name.get_ref()),
-                value.span(),
-            );
+            let secret = format!("postgres.{}.password", name.get_ref());
+            let span = value.span();
             let wrong = |message| {
                 Err(Issue::new(
                     &secret_field(&secret, origin),

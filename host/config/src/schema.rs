@@ -33,7 +33,11 @@ pub(super) fn violations(schema_json: &str, config: &Value) -> Result<Vec<Violat
         .enumerate()
         .filter_map(|(index, error)| {
             let causes = causes(&error);
-            let only = causes.first().filter(|_| causes.len() == 1);
+            let only = if causes.len() == 1 {
+                causes.first()
+            } else {
+                None
+            };
             let error = only.copied().unwrap_or(&error);
             let place = place(config, error.instance_path().as_str());
             if let Some(missing) = missing_setting(&short(&place), error, &schema) {
@@ -92,7 +96,7 @@ fn missing_setting(place: &str, error: &ValidationError, schema: &Value) -> Opti
     let (object, _) = error.schema_path().as_str().rsplit_once('/')?;
     let setting = &schema.pointer(object).unwrap_or(&Value::Null)["properties"][name];
     let description = setting["description"].as_str().or(setting["type"].as_str());
-    let description = description.map(|it| short(it.trim_end_matches('.')));
+    let description = description.map(|description| short(description.trim_end_matches('.')));
     let field = format!("{place}.{}", short(name));
     Some(Violation::missing(&field, description.as_deref()))
 }

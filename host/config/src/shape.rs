@@ -60,7 +60,8 @@ pub(crate) fn check_leniently(text: &str) -> Result<(), Excess> {
 }
 
 fn lex(text: &str) -> Result<Vec<Token>, Excess> {
-    let (mut tokens, mut count) = (Vec::new(), 0);
+    let mut tokens = Vec::new();
+    let mut count = 0;
     for token in Source::new(text).lex() {
         count += match token.kind() {
             TokenKind::LeftCurlyBracket | TokenKind::LeftSquareBracket | TokenKind::Dot => {
@@ -91,7 +92,8 @@ fn check_document(text: &str, factor: usize) -> Result<(), Excess> {
 /// not TOML. It must not be parsed then either, because the parser continues after an error.
 pub(crate) fn check_value(text: &str) -> Result<bool, &'static str> {
     let tokens = lex(text).map_err(|(_, why)| why)?;
-    let (mut parser, mut first) = (Parser::new(LENIENT), None::<ParseError>);
+    let mut parser = Parser::new(LENIENT);
+    let mut first = None::<ParseError>;
     let mut each = |event: Event| parser.take(event);
     parse_value(
         &tokens,

@@ -207,11 +207,12 @@ impl SourceSection {
     pub(crate) fn check_query(&self) -> Result<(), (String, String)> {
         let wrong = |field: &str, message: &str| Err((format!("source.{field}"), message.into()));
         let misplaced = "is a query; use source.query, or create a view of it";
-        let is_query = |it: &str| matches!(ObjectRef::from_released(it), ObjectRef::Query(_));
+        let is_query =
+            |object: &str| matches!(ObjectRef::from_released(object), ObjectRef::Query(_));
         if self.object.as_deref().is_some_and(is_query) {
             return wrong("object", misplaced);
         }
-        if self.views.iter().any(|it| is_query(&it.object)) {
+        if self.views.iter().any(|view| is_query(&view.object)) {
             return wrong("views", misplaced);
         }
         let Some(sql) = &self.query else {
@@ -235,7 +236,7 @@ impl From<SourceSection> for Source {
     fn from(section: SourceSection) -> Self {
         let query = section.query.as_deref().map(ObjectRef::query);
         Self {
-            object: query.map(|it| it.to_released()).or(section.object),
+            object: query.map(|query| query.to_released()).or(section.object),
             name: section.name,
             key: section.key,
             views: section.views,
@@ -275,8 +276,11 @@ impl Config {
     /// The settings from which a [`SinkSpec`] is resolved. Internal.
     #[doc(hidden)]
     pub fn source_settings(&self) -> Settings {
-        let (section, views) = (&self.source_section, self.source.views());
-        let objects = views.iter().map(|it| ObjectRef::from_released(&it.object));
+        let section = &self.source_section;
+        let views = self.source.views();
+        let objects = views
+            .iter()
+            .map(|view| ObjectRef::from_released(&view.object));
         let (on_change, on_view_error) = if section.refuses_gaps() {
             (OnSchemaChange::Stop, OnViewError::Stall)
         } else {
@@ -382,7 +386,7 @@ mod tests {
             }
             let settings = sink.settings();
             let values = ["key_check", "on_schema_change", "on_view_error"].map(|name| {
-                let setting = settings.iter().find(|it| it.name.ends_with(name));
+                let setting = settings.iter().find(|setting| setting.name.ends_with(name));
                 setting.expect(name).value.replace('"', "")
             });
             assert_eq!(values.join(" "), shown, "{top}");

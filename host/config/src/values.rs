@@ -76,7 +76,7 @@ pub fn bytes<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u64, D::Error
     let text = quantity(deserializer)?;
     // A number without a unit would be bytes, which is probably a mistake.
     let has_unit = text.trim_end().ends_with(|c: char| c.is_ascii_alphabetic());
-    let size: Option<bytesize::ByteSize> = text.parse().ok().filter(|_| has_unit);
+    let size: Option<bytesize::ByteSize> = if has_unit { text.parse().ok() } else { None };
     let size = size.ok_or_else(|| {
         Error::custom(r#"not a valid size; use a number with a unit, such as "64MiB" or "4GiB""#)
     })?;

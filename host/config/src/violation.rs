@@ -41,7 +41,7 @@ impl Violation {
 
     /// A required setting that is absent.
     pub fn missing(field: &str, description: Option<&str>) -> Self {
-        let description = description.map(|it| format!(" ({it})"));
+        let description = description.map(|description| format!(" ({description})"));
         let message = format!("is missing{}", description.unwrap_or_default());
         Self {
             is_missing: true,
@@ -51,8 +51,8 @@ impl Violation {
 
     /// The setting, and then those that it is compared with.
     pub fn causes(&self) -> impl Iterator<Item = &str> {
-        let compared = COMPARED.iter().find(|it| it.0 == self.field);
-        let others: &[&str] = compared.map_or(&[], |it| it.1);
+        let compared = COMPARED.iter().find(|entry| entry.0 == self.field);
+        let others: &[&str] = compared.map_or(&[], |entry| entry.1);
         std::iter::once(self.field.as_str()).chain(others.iter().copied())
     }
 }
@@ -63,7 +63,10 @@ impl ConfigError {
     pub fn of_sink(file: &Path, violations: &[Violation]) -> Self {
         Self::Sink {
             file: file.to_owned(),
-            wrong: violations.iter().map(|it| it.text.clone()).collect(),
+            wrong: violations
+                .iter()
+                .map(|violation| violation.text.clone())
+                .collect(),
         }
     }
 

@@ -144,7 +144,8 @@ impl Lost {
 pub async fn connect(options: &ConnectOptions) -> Result<Connected, ServerError> {
     let servers = hosts::servers(options.config())
         .map_err(|cause| ConnectError::Hosts(cause).explain(options, options.target()))?;
-    let mut queue: VecDeque<_> = (servers.into_iter().map(|it| (it, options.clone()))).collect();
+    let mut queue: VecDeque<_> =
+        (servers.into_iter().map(|server| (server, options.clone()))).collect();
     let mut failure: Option<ServerError> = None;
     while let Some((server, options)) = queue.pop_front() {
         let error = match connect_to(&server, &options).await {
@@ -229,12 +230,15 @@ async fn start_session(
     options: &ConnectOptions,
     deadline: &mut Deadline,
 ) -> Result<Connected, ConnectError> {
-    let (peer, socket, tap) = (transport.peer.clone(), transport.socket, RowTap::default());
+    let peer = transport.peer.clone();
+    let socket = transport.socket;
+    let tap = RowTap::default();
     let (client, mut connection) = login::log_in(transport, options, tap.clone(), deadline).await?;
     let mz_version: Option<String> = connection.parameter("mz_version").map(Into::into);
     // Materialize's statements have limits on silence, and a session that survives an outage keeps its holds.
-    let watched = socket.filter(|_| mz_version.is_none());
-    let (target, why) = (server.to_string(), Arc::new(OnceLock::new()));
+    let watched = if mz_version.is_none() { socket } else { None };
+    let target = server.to_string();
+    let why = Arc::new(OnceLock::new());
     let lost = Lost {
         target: target.clone(),
         why: why.clone(),

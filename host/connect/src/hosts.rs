@@ -66,7 +66,9 @@ mod tests {
     fn the_lists_are_paired_or_refused() {
         let listed = |settings: &str| {
             let servers = servers(&settings.parse().expect("valid settings"))?;
-            let shown = servers.iter().map(|it| format!("{it} {:?}", it.address));
+            let shown = servers
+                .iter()
+                .map(|server| format!("{server} {:?}", server.address));
             Ok::<_, &str>(shown.collect::<Vec<_>>().join(", "))
         };
         assert_eq!(

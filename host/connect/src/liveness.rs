@@ -41,7 +41,9 @@ fn tcp_info(socket: RawFd) -> Option<libc::tcp_info> {
     // SAFETY: The struct consists of integers, and the kernel writes at most `length` bytes to it.
     unsafe {
         let mut info: libc::tcp_info = std::mem::zeroed();
-        let (level, name, value) = (libc::IPPROTO_TCP, libc::TCP_INFO, (&raw mut info).cast());
+        let level = libc::IPPROTO_TCP;
+        let name = libc::TCP_INFO;
+        let value = (&raw mut info).cast();
         (libc::getsockopt(socket, level, name, value, &raw mut length) == 0).then_some(info)
     }
 }

@@ -92,14 +92,18 @@ impl Login<'_> {
         end_point: Option<Vec<u8>>,
     ) -> Result<(), ConnectError> {
         let password = config.get_password().ok_or(ConnectError::NoPassword)?;
-        let end_point =
-            end_point.filter(|_| config.get_channel_binding() != ChannelBinding::Disable);
+        let end_point = if config.get_channel_binding() == ChannelBinding::Disable {
+            None
+        } else {
+            end_point
+        };
         let binding = Binding::choose(mechanisms, end_point)?;
         let is_required = config.get_channel_binding() == ChannelBinding::Require;
         if is_required && !matches!(binding, Binding::EndPoint(_)) {
             return Err(ScramError::NoChannelBinding.into());
         }
-        let (mechanism, first) = (binding.mechanism(), ClientFirst::new(binding)?);
+        let mechanism = binding.mechanism();
+        let first = ClientFirst::new(binding)?;
         let mut message = BytesMut::new();
         frontend::sasl_initial_response(mechanism, first.message().as_bytes(), &mut message)?;
         self.send(message).await?;

@@ -110,7 +110,8 @@ impl Messages {
             }
             self.head.extend_from_slice(part);
             if let [_, a, b, c, d] = self.head[..] {
-                let (length, allowed) = (u32::from_be_bytes([a, b, c, d]) as usize, self.longest);
+                let length = u32::from_be_bytes([a, b, c, d]) as usize;
+                let allowed = self.longest;
                 if length > allowed {
                     return Err(TooLong { length, allowed });
                 }

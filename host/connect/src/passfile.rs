@@ -42,12 +42,17 @@ fn look_up(content: &[u8], wanted: [&str; 4]) -> Option<Vec<u8>> {
     entries.find_map(|entry| {
         let mut pairs = entry.iter().zip(wanted);
         let matches = pairs.all(|(field, wanted)| field == b"*" || field == wanted.as_bytes());
-        entry.get(wanted.len()).filter(|_| matches).cloned()
+        if matches {
+            entry.get(wanted.len()).cloned()
+        } else {
+            None
+        }
     })
 }
 
 fn fields(line: &[u8]) -> Vec<Vec<u8>> {
-    let (mut fields, mut field) = (Vec::new(), Vec::new());
+    let mut fields = Vec::new();
+    let mut field = Vec::new();
     let mut bytes = line.strip_suffix(b"\r").unwrap_or(line).iter().copied();
     while let Some(byte) = bytes.next() {
         match byte {

@@ -22,7 +22,8 @@ pub(crate) const MAX_FILE: u64 = 16 << 20;
 
 /// Reads a file of at most `max` bytes. A device or a pipe is not read beyond the limit.
 pub fn read_file(path: &Path, max: u64) -> io::Result<Vec<u8>> {
-    let (file, mut bytes) = (File::open(path)?, Vec::new());
+    let file = File::open(path)?;
+    let mut bytes = Vec::new();
     if file.metadata()?.len() > max || file.take(max + 1).read_to_end(&mut bytes)? as u64 > max {
         let message = format!("it is larger than the limit of {max} bytes");
         return Err(io::Error::new(io::ErrorKind::FileTooLarge, message));

@@ -42,7 +42,9 @@ impl RowTap {
     /// Takes the rows of this request from now on, or of none. Earlier rows are discarded.
     pub fn select(&self, request: Option<u64>) {
         let mut state = self.state();
-        (state.wanted, state.rows, state.whole) = (request, Vec::new(), 0);
+        state.wanted = request;
+        state.rows = Vec::new();
+        state.whole = 0;
         state.producer.take().into_iter().for_each(Waker::wake);
     }
 

@@ -97,7 +97,9 @@ mod tests {
     #[test]
     fn families_alternate() {
         let parse = |text: &str| -> Vec<SocketAddr> {
-            text.split(' ').map(|it| it.parse().unwrap()).collect()
+            text.split(' ')
+                .map(|address| address.parse().unwrap())
+                .collect()
         };
         let resolved = parse("[::1]:1 [::1]:2 [::1]:3 127.0.0.1:4 127.0.0.1:5");
         let expected = parse("[::1]:1 127.0.0.1:4 [::1]:2 127.0.0.1:5 [::1]:3");

@@ -70,9 +70,14 @@ impl Parameters {
         let (login, servers) = authority.rsplit_once('@').unwrap_or(("", authority));
         let (user, password) = login.split_once(':').unwrap_or((login, ""));
         self.password = (!password.is_empty()).then(|| percent_decode_str(password).collect());
-        let (mut hosts, mut ports) = (Vec::new(), Vec::new());
+        let mut hosts = Vec::new();
+        let mut ports = Vec::new();
         for server in servers.split(',') {
-            let split = server.rsplit_once(':').filter(|_| !server.ends_with(']'));
+            let split = if server.ends_with(']') {
+                None
+            } else {
+                server.rsplit_once(':')
+            };
             let (host, port) = split.unwrap_or((server, ""));
             let ipv6 = host
                 .strip_prefix('[')
@@ -97,7 +102,8 @@ impl Parameters {
             if pair.contains('@') && !MAY_CONTAIN_AT.contains(&name) {
                 return None;
             }
-            let (name, value) = (decode(name)?, decode(value)?);
+            let name = decode(name)?;
+            let value = decode(value)?;
             let (name, value) = match (name.as_str(), value.as_str(), given.get(&name)) {
                 ("password", ..) => {
                     self.password = Some(value.into_bytes());

@@ -233,12 +233,11 @@ async fn an_issuer_needs_the_right_to_sign() {
         let warnings = mz_sink_connect::warnings();
         let warning = warnings
             .iter()
-            .find(|it| it.contains(&format!("/{root}.crt")));
+            .find(|warning| warning.contains(&format!("/{root}.crt")));
         assert_eq!(warning.is_some(), warns, "{server}: {warnings:?}");
-        assert!(
-            warning
-                .is_none_or(|it| it.contains("expired at") && it.contains(&format!("CN={root}")))
-        );
+        assert!(warning.is_none_or(
+            |warning| warning.contains("expired at") && warning.contains(&format!("CN={root}"))
+        ));
     }
 }
 
@@ -437,10 +436,8 @@ async fn passwords_are_prepared_and_looked_up_as_psql_does() {
     ] {
         let alter = format!("ALTER ROLE \"{user}\" PASSWORD '{password}'");
         admin.batch_execute(&alter).await.unwrap();
-        let (file, entry) = (
-            fixture.file("pgpass"),
-            format!("*:*:*:{user}:{password}\r\n"),
-        );
+        let file = fixture.file("pgpass");
+        let entry = format!("*:*:*:{user}:{password}\r\n");
         std::fs::write(&file, [b"# caf\xe9\n", entry.as_bytes()].concat()).unwrap();
         std::fs::set_permissions(&file, Permissions::from_mode(0o600)).unwrap();
         fixture

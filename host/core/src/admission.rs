@@ -72,7 +72,8 @@ pub fn admit(
 /// extended to name every view with changed settings, so that the operator needs to run
 /// `resnapshot` only once.
 fn collect_views<T>(results: Vec<Result<T, CatalogError>>) -> Result<Vec<T>, CatalogError> {
-    let (mut views, mut names) = (Vec::new(), BTreeSet::new());
+    let mut views = Vec::new();
+    let mut names = BTreeSet::new();
     for error in results.iter().filter_map(|result| result.as_ref().err()) {
         if let CatalogError::SettingsChanged { view, settings } = error {
             views.push(view.clone());
@@ -102,7 +103,8 @@ pub fn admit_command(
     policy: &SchemaPolicy,
     config: &SessionConfig,
 ) -> Result<Admission, CatalogError> {
-    let (mut written, mut strict) = (stored.clone(), config.clone());
+    let mut written = stored.clone();
+    let mut strict = config.clone();
     for view in &mut written.views {
         view.needs_snapshot = false;
     }

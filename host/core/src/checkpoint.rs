@@ -79,7 +79,8 @@ struct Canonical<'a, T>(&'a T);
 
 impl Serialize for Canonical<'_, Checkpoint> {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let (checkpoint, mut map) = (self.0, serializer.serialize_map(None)?);
+        let checkpoint = self.0;
+        let mut map = serializer.serialize_map(None)?;
         let needs_snapshot = checkpoint.views.iter().any(|view| view.needs_snapshot);
         map.serialize_entry("component", &checkpoint.component)?;
         map.serialize_entry("epoch", &checkpoint.epoch)?;
@@ -99,7 +100,8 @@ impl Serialize for Canonical<'_, Checkpoint> {
 
 impl Serialize for Canonical<'_, ViewIdentity> {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let (view, mut map) = (self.0, serializer.serialize_map(None)?);
+        let view = self.0;
+        let mut map = serializer.serialize_map(None)?;
         map.serialize_entry("columns", &view.columns)?;
         map.serialize_entry("envelope", &view.envelope)?;
         map.serialize_entry("id", &view.id)?;

@@ -43,7 +43,8 @@ impl Packed {
     }
 
     fn extend_from(&mut self, other: &Self, rows: Range<usize>) {
-        let (from, to) = (other.offsets[rows.start], other.offsets[rows.end]);
+        let from = other.offsets[rows.start];
+        let to = other.offsets[rows.end];
         let start = self.data.len() as u32;
         self.data
             .extend_from_slice(&other.data[from as usize..to as usize]);
@@ -339,7 +340,8 @@ impl Chunk {
     /// copies nothing.
     pub(crate) fn successor(&self) -> Self {
         let room = |len: usize| len + len / 4;
-        let (mut next, rows) = (self.empty_like(), room(self.rows()));
+        let mut next = self.empty_like();
+        let rows = room(self.rows());
         next.timestamps.reserve(rows);
         next.ops.reserve(rows);
         next.ordinals.reserve(rows);
@@ -379,7 +381,8 @@ impl Chunk {
     /// `start` if even the first row is too large.
     pub fn end_within(&self, start: usize, max_bytes: usize) -> usize {
         // The size grows with the number of rows, so binary search finds the end.
-        let (mut fits, mut too_much) = (start, self.rows() + 1);
+        let mut fits = start;
+        let mut too_much = self.rows() + 1;
         while too_much - fits > 1 {
             let middle = fits.midpoint(too_much);
             match self.bytes_of(start..middle) <= max_bytes {

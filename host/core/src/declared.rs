@@ -132,7 +132,8 @@ impl Declaration {
         let declared = self.view(&view.name);
         let declared = declared.ok_or_else(|| mismatch(self.unknown_view(&view.name)))?;
         let key = view.key_names();
-        let (mut columns, mut problems) = (Vec::new(), Vec::new());
+        let mut columns = Vec::new();
+        let mut problems = Vec::new();
         for column in &declared.columns {
             match column.find_in(object, &key) {
                 Ok(column) => columns.push(column),
@@ -142,9 +143,10 @@ impl Declaration {
         let key_columns = view.key.iter().map(|at| view.columns[*at].clone());
         columns.extend(key_columns.filter(|column| declared.column(&column.name).is_none()));
         columns.sort_by(|a, b| a.name.cmp(&b.name));
-        View::with_key(&view.name, columns, &key)
-            .filter(|_| problems.is_empty())
-            .ok_or_else(|| mismatch(problems.join(", and ")))
+        match View::with_key(&view.name, columns, &key) {
+            Some(view) if problems.is_empty() => Ok(view),
+            _ => Err(mismatch(problems.join(", and "))),
+        }
     }
 
     /// Returns the positions of the nullable columns of `view` that the sink declares `not null`.

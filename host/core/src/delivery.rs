@@ -226,7 +226,8 @@ impl DeliveryMode {
     /// Decides whether the sink gets a row, which the ledger would record as `change`. A leased sink's
     /// rows must have distinct keys.
     pub fn judge(self, origin: Origin, op: Op, change: Version, record: &KeyRecord) -> Verdict {
-        let (entries, letter) = (&record.entries, &record.letter);
+        let entries = &record.entries;
+        let letter = &record.letter;
         let (since, is_batch) = match origin {
             Origin::Batch { since } => (since, true),
             Origin::Replay | Origin::Repair => (0, false),
@@ -241,7 +242,8 @@ impl DeliveryMode {
                 _ => Verdict::Send(Stage::First, last_attempt.filter(|time| *time >= since)),
             };
         }
-        let (is_shared, confirmed) = (self.shares_target(), entries.confirmed());
+        let is_shared = self.shares_target();
+        let confirmed = entries.confirmed();
         let is_own = entries.is_own(is_shared);
         if op == Op::Delete && !is_own && (is_shared || origin != Origin::Repair) {
             return if entries.may_be_present() {
@@ -266,7 +268,11 @@ impl DeliveryMode {
         let lacks_put = record.needs_put && !entries.is_own(true);
         let is_refused =
             is_foreign || lacks_put || confirmed.is_some_and(|last| last.state == State::Rejected);
-        let conflict = record.conflict.filter(|_| is_batch && is_refused);
+        let conflict = if is_batch && is_refused {
+            record.conflict
+        } else {
+            None
+        };
         let time = |entry: Version| entry.time;
         let is_unchanged = is_refused && entries.has_only_marks_of(change.state);
         // No rejection removes a foreign key's mark of another row, so that key would go first for ever.
@@ -290,7 +296,7 @@ impl DeliveryMode {
             late: (change.stage != Stage::First).then_some((change.stage, change.cohort)),
             follows_all_deletes: is_put && self.is_leased() && change.time.is_none(),
             view: change.view,
-            time: change.time.filter(|_| !keeps_order),
+            time: if keeps_order { None } else { change.time },
             follows_deletes: is_put && !keeps_order,
             cohort: if change.time.is_none() {
                 change.cohort

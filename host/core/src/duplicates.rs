@@ -45,7 +45,9 @@ pub(crate) fn may_be_rounded(ty: &ColumnType) -> bool {
 pub(crate) fn decoded(view: &View, mut key: Key) -> Key {
     for (at, value) in view.key.iter().zip(&mut key) {
         let ty = &view.columns[*at].ty;
-        if let Some(value) = value.as_mut().filter(|_| !is_exact(ty)) {
+        if let Some(value) = value.as_mut()
+            && !is_exact(ty)
+        {
             let mut column = ColumnData::for_type(ty);
             if text::push(&mut column.values, ty, value.as_bytes()).is_some() {
                 *value = text::to_string(column.get(0), ty);

@@ -110,7 +110,8 @@ pub fn last_changes<E>(
         .collect();
     let mut bytes = Vec::new();
     while unindexed.peek().is_some() {
-        let (mut latest, mut used) = (HashMap::new(), 0);
+        let mut latest = HashMap::new();
+        let mut used = 0;
         while let Some(segment) = unindexed.next_if(|_| used <= memory) {
             let chunk = load(segment)?;
             for row in 0..chunk.rows() {

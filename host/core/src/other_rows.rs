@@ -289,7 +289,8 @@ mod tests {
     #[test]
     fn only_a_confirmed_replace_ends_keep() {
         for other_rows in [None, Some(OtherRows::Refuse), Some(OtherRows::Replace)] {
-            let (mut stored, policy) = (claimed(Some(OtherRows::Keep)), policy(other_rows, 1));
+            let mut stored = claimed(Some(OtherRows::Keep));
+            let policy = policy(other_rows, 1);
             assert_eq!(admit(&stored, &policy), Err(CatalogError::SharedTarget));
             accept_replace(&mut stored, &policy);
             let is_replace = other_rows == Some(OtherRows::Replace);

@@ -146,12 +146,14 @@ impl Pairs {
         memory: usize,
         mut load: impl FnMut(&Segment) -> Result<Arc<Chunk>, E>,
     ) -> Result<Self, E> {
-        let (mut starts, mut rows) = (vec![0], 0);
+        let mut starts = vec![0];
+        let mut rows = 0;
         for segment in &segments {
             rows += segment.rows;
             starts.push(rows);
         }
-        let (mut links, mut key) = (vec![UNPAIRED; rows], Vec::new());
+        let mut links = vec![UNPAIRED; rows];
+        let mut key = Vec::new();
         let keyed_rows = if view.key.is_empty() { 0 } else { rows };
         let passes = (keyed_rows * ENTRY_BYTES).div_ceil(memory.max(1)) as u128;
         for pass in 0..passes {
@@ -176,7 +178,8 @@ impl Pairs {
             }
             for changes in index.into_values() {
                 if let KeyChanges::Update { before, after } = changes {
-                    (links[before], links[after]) = (ABSORBED, before);
+                    links[before] = ABSORBED;
+                    links[after] = before;
                 }
             }
         }
@@ -214,7 +217,9 @@ impl Pairs {
             let segment = &self.segments[self.segment_of(position)];
             segment.bytes.div_ceil(segment.rows)
         };
-        let (mut parts, mut start, mut bytes) = (Vec::new(), 0, 0);
+        let mut parts = Vec::new();
+        let mut start = 0;
+        let mut bytes = 0;
         for (position, link) in self.links.iter().enumerate() {
             bytes += match *link {
                 ABSORBED => continue,
@@ -223,7 +228,8 @@ impl Pairs {
             };
             if bytes >= max_bytes {
                 parts.push(start..position + 1);
-                (start, bytes) = (position + 1, 0);
+                start = position + 1;
+                bytes = 0;
             }
         }
         parts.extend((bytes > 0).then_some(start..self.links.len()));
@@ -247,7 +253,9 @@ impl Pairs {
         let rows = self.gather(&kept, &mut load)?;
 
         let writer = json::RowWriter::new(&self.view, false);
-        let (mut added, mut before, mut changed) = (AddedColumns::new(), Vec::new(), Vec::new());
+        let mut added = AddedColumns::new();
+        let mut before = Vec::new();
+        let mut changed = Vec::new();
         for (row, link) in links().enumerate() {
             before.clear();
             if let Ok(old_row) = replaced.binary_search(&link) {

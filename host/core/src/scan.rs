@@ -226,7 +226,7 @@ impl Scan {
         self.slices.pop();
         let upper = self.window.take_if(|_| self.slices.is_empty())?;
         let was_snapshot = std::mem::replace(&mut self.start, Start::Resume(upper)).is_snapshot();
-        if let Some(pacing) = self.pacing.as_mut().filter(|_| !was_snapshot) {
+        if !was_snapshot && let Some(pacing) = self.pacing.as_mut() {
             pacing.close_window(upper);
         }
         if upper < self.refused_below {
@@ -251,10 +251,10 @@ impl Scan {
         if self.relation.is_live {
             return Err(NarrowError::Indivisible);
         }
-        let lower = self
-            .lower()
-            .filter(|_| !self.has_unclosed_rows)
-            .ok_or(NarrowError::Interrupted)?;
+        if self.has_unclosed_rows {
+            return Err(NarrowError::Interrupted);
+        }
+        let lower = self.lower().ok_or(NarrowError::Interrupted)?;
         self.doublings = 0;
         match self.window {
             None if self.start.is_snapshot() => self.open_window(lower, 1),
@@ -276,7 +276,8 @@ impl Scan {
                 );
                 // One large timestamp does not imply a backlog, so try an unbounded SUBSCRIBE after
                 // this timestamp.
-                (self.refused_below, self.doublings) = (0, DOUBLINGS);
+                self.refused_below = 0;
+                self.doublings = DOUBLINGS;
             }
         }
         Ok(())

@@ -121,7 +121,7 @@ impl Relation {
             key: &self.key,
             with_snapshot: start.is_snapshot() && !self.skips_snapshot,
             as_of: start.as_of(),
-            up_to: up_to.filter(|_| !self.is_constant),
+            up_to: if self.is_constant { None } else { up_to },
         })
     }
 

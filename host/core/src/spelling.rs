@@ -55,7 +55,8 @@ const MAX_RELEASE: u32 = 26_040;
 /// Converts a Materialize version such as `v26.23.1 (abc)` to a comparable number such as 26023.
 pub fn release(version: &str) -> Option<u32> {
     let mut numbers = version.strip_prefix('v')?.split('.').map(str::parse::<u16>);
-    let (major, minor) = (numbers.next()?.ok()?, numbers.next()?.ok()?);
+    let major = numbers.next()?.ok()?;
+    let minor = numbers.next()?.ok()?;
     Some((u32::from(major) * 1000 + u32::from(minor)).min(MAX_RELEASE))
 }
 
@@ -285,7 +286,9 @@ mod tests {
                 r#"("1 month","1 mon")"#,
             ),
         ] {
-            let (ty, old_text, new_text) = (column_type(ty, -1), old.as_bytes(), new.as_bytes());
+            let ty = column_type(ty, -1);
+            let old_text = old.as_bytes();
+            let new_text = new.as_bytes();
             assert_eq!(Spelling::New.apply(&ty, old_text).as_deref(), Some(new));
             assert_eq!(Spelling::Old.apply(&ty, new_text).as_deref(), Some(old));
             assert_eq!(Spelling::of(&ty, old_text), Some(Spelling::Old));
@@ -334,7 +337,8 @@ mod tests {
                 nullable: false,
             };
             let view = View::with_key("v", vec![column], &[]).expect("a view");
-            let (then, now) = (release(recorded), release(now).expect("a version"));
+            let then = release(recorded);
+            let now = release(now).expect("a version");
             let found = [Envelope::Diff, Envelope::Upsert]
                 .map(|envelope| respells(&view, envelope, then, now));
             assert_eq!(found, [expected, false], "{ty} from {recorded} to {now}");

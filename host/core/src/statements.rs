@@ -170,7 +170,8 @@ pub(crate) fn bucket_sums(
 /// Returns a predicate that selects the rows whose bucket is set in `bitmap`. It avoids `IN` with a
 /// subquery, because that would be a join, which holds the whole view in the cluster's memory.
 pub(crate) fn in_buckets(view: &View, bitmap: &[u8]) -> String {
-    let (bitmap, bucket) = (hex::encode(bitmap), bucket(view, bitmap.len() * 8));
+    let bucket = bucket(view, bitmap.len() * 8);
+    let bitmap = hex::encode(bitmap);
     format!("get_bit('\\x{bitmap}'::bytea, {bucket}) = 1")
 }
 
@@ -184,7 +185,8 @@ pub(crate) fn sample(
     step: u64,
     as_of: Option<Timestamp>,
 ) -> String {
-    let (column, size) = (identifier(column), "mz_row_size(mz_wasm_sink_row.*)");
+    let column = identifier(column);
+    let size = "mz_row_size(mz_wasm_sink_row.*)";
     format!(
         "SELECT {column}, {size} FROM {relation} mz_wasm_sink_row \
          WHERE seahash({}) % {step} < {size} ORDER BY {column}{}",

@@ -128,7 +128,8 @@ pub fn ask_for_snapshot(
     }
     let is_unknown = |name: &&String| found.views.iter().all(|view| view.name != **name);
     if let Some(name) = views.iter().find(is_unknown) {
-        let (name, views) = (name.clone(), names(&found.views));
+        let name = name.clone();
+        let views = names(&found.views);
         return Err(SteerError::NoView { name, views });
     }
     Ok(operator.reclaim(next))
@@ -243,7 +244,8 @@ pub fn import_into(
         error => error.into(),
     })?;
     if given.views.len() != views.len() || names(&given.views) != names(views) {
-        let (given, configured) = (names(&given.views), names(views));
+        let given = names(&given.views);
+        let configured = names(views);
         return Err(SteerError::OtherViews { given, configured });
     }
     let (epoch, generation, committed) = stored_counters(stored, sink_id, operator);
@@ -267,13 +269,15 @@ pub fn import_into(
         }
         None => stored.is_none(),
     };
-    for view in given.views.iter_mut().filter(|_| given.frontier.is_some()) {
-        let counts_twice = repeats && view.envelope == Envelope::Diff;
-        view.needs_snapshot |= match contents {
-            TargetContents::Events => false,
-            TargetContents::Rows => counts_twice || lacks_rows(&view.name),
-            TargetContents::CopiedRows => counts_twice,
-        };
+    if given.frontier.is_some() {
+        for view in given.views.iter_mut() {
+            let counts_twice = repeats && view.envelope == Envelope::Diff;
+            view.needs_snapshot |= match contents {
+                TargetContents::Events => false,
+                TargetContents::Rows => counts_twice || lacks_rows(&view.name),
+                TargetContents::CopiedRows => counts_twice,
+            };
+        }
     }
     // Drop the imported checkpoint's ledger annotation, because the ledger matches the target's
     // stored checkpoint instead. The stored checkpoint's resync annotations are kept below, because
@@ -335,7 +339,8 @@ pub fn reset(
     {
         annotations.ledger = earlier.ledger;
     }
-    (annotations.target, annotations.endpoints) = (earlier.target, earlier.endpoints);
+    annotations.target = earlier.target;
+    annotations.endpoints = earlier.endpoints;
     let found = stored.and_then(|text| Checkpoint::parse(text, sink_id).ok());
     annotations.record_removed(found.as_ref(), &views);
     operator.reclaim(Checkpoint {
@@ -410,8 +415,9 @@ mod tests {
     #[test]
     fn every_command_records_the_views_that_it_removes_and_keeps_earlier_ones() {
         let mut found = checkpoint(3, Some(100));
-        found.annotate(|it| it.removed = ["a".into(), "earlier".into()].into());
-        let (stored, views) = (found.encode().unwrap(), vec![view("a")]);
+        found.annotate(|annotations| annotations.removed = ["a".into(), "earlier".into()].into());
+        let stored = found.encode().unwrap();
+        let views = vec![view("a")];
         let mut given = checkpoint(1, Some(50));
         given.views.clone_from(&views);
         let given = given.encode().unwrap();
@@ -445,7 +451,8 @@ mod tests {
     #[test]
     fn only_a_checkpoint_of_the_same_sink_that_is_not_ahead_can_be_imported() {
         let import = |stored: Option<&str>, given: &Checkpoint| {
-            let (given, views) = (given.encode().unwrap(), [view("b"), view("a")]);
+            let given = given.encode().unwrap();
+            let views = [view("b"), view("a")];
             import(stored, &given, "s", &views, true, OPERATOR)
         };
         let stored = checkpoint(9, Some(100)).encode().unwrap();
@@ -479,7 +486,8 @@ mod tests {
     fn an_import_takes_a_snapshot_of_the_views_whose_rows_the_target_may_lack() {
         use TargetContents::{CopiedRows, Events, Rows};
         let whole = checkpoint(9, Some(100));
-        let (mut pending, mut without) = (whole.clone(), whole.clone());
+        let mut pending = whole.clone();
+        let mut without = whole.clone();
         pending.views[1].needs_snapshot = true;
         without.views.pop();
         let [whole, pending, without] =

@@ -26,7 +26,10 @@ pub fn push(values: &mut Values, ty: &ColumnType, text: &[u8]) -> Option<()> {
 /// standard library would check it byte by byte.
 #[inline(always)]
 fn is_ascii(text: &[u8]) -> bool {
-    let Some(last) = text.last_chunk().filter(|_| text.len() < 64) else {
+    if text.len() >= 64 {
+        return text.is_ascii();
+    }
+    let Some(last) = text.last_chunk() else {
         return text.is_ascii();
     };
     let words = text.as_chunks().0.iter().chain([last]);

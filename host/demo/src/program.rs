@@ -23,7 +23,9 @@ pub struct Program<'a> {
 impl Program<'_> {
     /// Writes the configuration that its commands read.
     pub fn configure(&self, object: &str, key: &str, target: &str) -> Result<()> {
-        let (object, key, target) = (json!(object), json!([key]), json!(target));
+        let object = json!(object);
+        let key = json!([key]);
+        let target = json!(target);
         // The recording has unique keys, and its simulator cannot run the query of a key watch.
         let text = format!(
             "sink_id = 'demo'\n\
@@ -68,7 +70,7 @@ impl Program<'_> {
             .await
             .context("cannot start mz-wasm-sink")?;
         let [stdout, stderr] =
-            [&output.stdout, &output.stderr].map(|it| String::from_utf8_lossy(it));
+            [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
         ensure!(
             output.status.success(),
             "`{}` failed: {stdout}{stderr}",

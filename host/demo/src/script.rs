@@ -82,7 +82,8 @@ impl Demo {
         rows: Option<u64>,
         report: &dyn Fn(&str),
     ) -> Result<Outcome> {
-        let (folder, to) = (self.folder.path(), self.turbopuffer.url());
+        let folder = self.folder.path();
+        let to = self.turbopuffer.url();
         let program = Program {
             path,
             folder,
@@ -192,7 +193,8 @@ impl Demo {
         let Outcome {
             object, namespace, ..
         } = outcome;
-        let (source, target) = (self.materialize.url(), self.turbopuffer.url());
+        let source = self.materialize.url();
+        let target = self.turbopuffer.url();
         let query = r#"{"rank_by":["id","asc"],"limit":5,"include_attributes":true}"#;
         [
             format!("psql '{source}' -c 'SELECT * FROM {object} LIMIT 5'"),
@@ -216,7 +218,8 @@ impl Demo {
         worker: &mut Child,
         wanted: u64,
     ) -> Result<(u64, String)> {
-        let (mut last, mut advanced) = (0, Instant::now());
+        let mut last = 0;
+        let mut advanced = Instant::now();
         loop {
             program.ensure_running(worker)?;
             match self.target.committed().await? {

@@ -76,7 +76,7 @@ impl Target {
             "limit": 1,
         });
         let found = self.query(namespace, &query).await?.unwrap_or_default();
-        let id = found.first().and_then(|it| it["id"].as_str());
+        let id = found.first().and_then(|document| document["id"].as_str());
         Ok(id.context("the target is empty")?.to_owned())
     }
 

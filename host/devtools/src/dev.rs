@@ -90,7 +90,8 @@ impl DevSession {
         let connect = connect.map_err(|error| Failure::failed("emulator", error))?;
         let session = Session::connect(&connect).await;
         let session = session.map_err(|error| Failure::failed("emulator", error))?;
-        let (mut tables, mut views) = (String::new(), config.source.views());
+        let mut tables = String::new();
+        let mut views = config.source.views();
         for (view, table) in views.iter_mut().zip(&declared) {
             tables += &tables::create(&session, &view.object, table).await;
             // Unlike the real view, a table has no key that could be inferred.
@@ -99,7 +100,8 @@ impl DevSession {
             }
         }
         if !tables.is_empty() {
-            (config.source.object, config.source.views) = (None, views);
+            config.source.object = None;
+            config.source.views = views;
         }
         Ok(Self {
             deployment: Deployment::with(loaded, config)?,
@@ -138,7 +140,8 @@ impl DevSession {
     /// When a connection setting is invalid.
     #[allow(clippy::disallowed_methods, reason = "released `ConnectSource`")]
     pub fn targets(&self) -> Result<String, Failure> {
-        let (config, servers) = (self.config(), &self.servers);
+        let config = self.config();
+        let servers = &self.servers;
         let mut lines = String::new();
         if config.emulates_target() {
             for server in servers {
@@ -232,7 +235,8 @@ impl DevSession {
         let mut worker = Worker::prepare(&self.component, self.config().clone(), context).await?;
         worker.interpose(Arc::new(tracebacks::Tracebacks::default()));
         let (shutdown, asked) = watch::channel(false);
-        let (on_failure, progress) = (self.on_failure, worker.progress());
+        let on_failure = self.on_failure;
+        let progress = worker.progress();
         let task = tokio::spawn(async move {
             match worker.run(asked).await {
                 Err(error) if error.code() == "unknown-object" => {}
@@ -286,7 +290,8 @@ impl DevSession {
         let Some(WorkerTask { task, progress, .. }) = &self.running else {
             return true;
         };
-        let (started, frontier) = (Instant::now(), self.write_frontier());
+        let started = Instant::now();
+        let frontier = self.write_frontier();
         while progress.current_frontier() < frontier && !task.is_finished() {
             let failing = progress.snapshot().seen.failing;
             if started.elapsed() >= SETTLE_TIMEOUT || failing >= Some(FAILURE_TIMEOUT) {

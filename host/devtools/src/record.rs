@@ -133,7 +133,8 @@ pub async fn record(mut source: Materialize, options: RecordOptions<'_>) -> Resu
     let side = source.unconnected();
     let read = PresentRead::plan(&mut source, side, &found, &view, &config);
     let read = read.await.map_err(failed)?;
-    let is_done = |it: &Recording<'_>| it.until.is_some_and(|until| Instant::now() >= until);
+    let is_done =
+        |recording: &Recording<'_>| recording.until.is_some_and(|until| Instant::now() >= until);
     let read = read.run(&mut source, &mut recording, is_done);
     read.await.map_err(|RecordError(failure)| failure)?;
     if recording.until.is_none() {
@@ -230,14 +231,15 @@ impl Recording<'_> {
             columns.clone().find(|(column, _)| column.name == *name)
         };
         let types = names.iter().enumerate().map(|(at, name)| {
-            let found = type_of(name).filter(|_| at > 2);
+            let found = if at > 2 { type_of(name) } else { None };
             found.map(|(column, _)| column.ty.clone())
         });
         self.types = types.collect();
         let columns = std::mem::take(&mut self.columns).into_iter().map(|column| {
             let mut texts = column.into_iter().map(Option::unwrap_or_default);
             let mut next = || texts.next().unwrap_or_default();
-            let (name, ty) = (next(), next());
+            let name = next();
+            let ty = next();
             StreamColumn {
                 ty: type_of(&name).map_or(ty, |(_, full)| full.clone()),
                 name,

@@ -31,7 +31,7 @@ pub fn load<'a>(folders: impl Iterator<Item = &'a Path>) -> Result<Vec<Scenario>
         let files = std::fs::read_dir(folder).map_err(failed)?;
         let files = files.map(|entry| Ok(entry?.path()));
         let mut files = files.collect::<Result<Vec<_>, _>>().map_err(failed)?;
-        files.retain(|path| path.extension().is_some_and(|it| it == "txt"));
+        files.retain(|path| path.extension().is_some_and(|extension| extension == "txt"));
         files.sort();
         for path in files {
             let text = input::read_text(&path, input::MAX_GENERATED_FILE).map_err(failed)?;

@@ -65,9 +65,11 @@ pub fn watch(folder: &Path, mut test: impl FnMut()) -> Result<(), Failure> {
 fn is_source(project: &Path, path: &Path) -> bool {
     let path = path.strip_prefix(project).unwrap_or(path);
     let is_made = |part: &std::ffi::OsStr| GENERATED.iter().any(|made| part == *made);
-    let is_component = path
-        .extension()
-        .is_some_and(|it| ["wasm", "partial", "lock"].iter().any(|made| it == *made));
+    let is_component = path.extension().is_some_and(|extension| {
+        ["wasm", "partial", "lock"]
+            .iter()
+            .any(|made| extension == *made)
+    });
     !is_component && !path.iter().any(is_made)
 }
 

@@ -194,14 +194,14 @@ impl BatchReader {
 
     /// Reads the next rows of one view: at least one, and at most `max_rows` or about `max_bytes`.
     fn read(&mut self, max_bytes: usize, max_rows: u64) -> Result<Option<Arc<Chunk>>, PullError> {
-        let (last, access) = (
-            self.position.saturating_add(max_rows),
-            Access::Next(max_bytes),
-        );
+        let last = self.position.saturating_add(max_rows);
+        let access = Access::Next(max_bytes);
         let Some(mut next) = self.load(access)? else {
             return Ok(None);
         };
-        let (view, mut bytes, mut pieces) = (next.0.view, 0, Vec::new());
+        let view = next.0.view;
+        let mut bytes = 0;
+        let mut pieces = Vec::new();
         // Join consecutive parts up to `max_bytes`, because a part has only about 1 MiB and sinks
         // send one request per chunk. If the next part cannot be read, the next call returns the
         // error.
@@ -290,9 +290,10 @@ impl BatchRows for BatchReader {
     }
 
     fn origin_checkpoint(&self, view: u32) -> Option<&str> {
-        self.resync_origin
-            .as_deref()
-            .filter(|_| self.resync_of.contains(&view))
+        if !self.resync_of.contains(&view) {
+            return None;
+        }
+        self.resync_origin.as_deref()
     }
 
     fn poll_ready(&mut self, context: &mut Context<'_>, access: Access) -> Poll<()> {
@@ -303,7 +304,8 @@ impl BatchRows for BatchReader {
     }
 
     fn next(&mut self, max_bytes: usize) -> Result<Option<(u64, Arc<Chunk>)>, PullError> {
-        let (first, max_rows) = (self.position, self.begin_pull());
+        let first = self.position;
+        let max_rows = self.begin_pull();
         self.block_until_ready(Access::Next(max_bytes));
         let Some(chunk) = self.read(max_bytes, max_rows)? else {
             return Ok(None);

@@ -181,11 +181,13 @@ impl Reservations {
     }
 
     pub(crate) fn request(&mut self, connection: usize, environment: Option<&str>, demand: Demand) {
-        let (environment, bytes) = (environment.unwrap_or_default(), demand.memory);
+        let environment = environment.unwrap_or_default();
+        let bytes = demand.memory;
         let reserve = self
             .share
             .reserve(environment, self.budget, bytes, demand.is_continuation);
-        let (progress, sink_id) = (self.progress.clone(), self.sink_id.clone());
+        let progress = self.progress.clone();
+        let sink_id = self.sink_id.clone();
         let wait = async move {
             tokio::pin!(reserve);
             if let Ok(reserved) = tokio::time::timeout(NOTICEABLE, &mut reserve).await {

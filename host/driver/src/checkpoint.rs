@@ -123,9 +123,13 @@ fn with_added_views(next: &str, expected: &str) -> Option<String> {
         let views = serde_json::from_str::<Checkpoint>(text).ok()?.views;
         Some(Vec::from_iter(views.into_iter().map(|view| view.name)))
     };
-    let (mut added, known) = (names(next)?, names(expected)?);
+    let mut added = names(next)?;
+    let known = names(expected)?;
     added.retain(|name| !known.contains(name));
-    let members = next.strip_prefix('{').filter(|_| !added.is_empty())?;
+    if added.is_empty() {
+        return None;
+    }
+    let members = next.strip_prefix('{')?;
     let added = serde_json::json!(added);
     Some(format!("{{\"added_views\":{added},{members}"))
 }
@@ -155,7 +159,8 @@ impl<S: Sink, C: CheckpointStore> Sink for Checkpointed<S, C> {
         expected: Option<String>,
         next: String,
     ) -> Result<(), SinkError> {
-        let (info, is_first) = (rows.info().clone(), expected.is_none());
+        let info = rows.info().clone();
+        let is_first = expected.is_none();
         let Some(store) = self.keeper.store() else {
             let write = boxed(|| self.sink.write(rows, expected, next));
             self.claim.renew_during(write, &info).await?;
@@ -165,7 +170,9 @@ impl<S: Sink, C: CheckpointStore> Sink for Checkpointed<S, C> {
             }
             return Ok(());
         };
-        let (claim, sink, expected) = (&mut self.claim, &mut self.sink, expected.as_deref());
+        let claim = &mut self.claim;
+        let sink = &mut self.sink;
+        let expected = expected.as_deref();
         if rows.piece().is_some() {
             return claim.deliver(sink, store, rows, expected, &next).await;
         } else if claim.mode.is_leased() {
@@ -175,8 +182,11 @@ impl<S: Sink, C: CheckpointStore> Sink for Checkpointed<S, C> {
             return claim.commit(store, info.epoch, expected, &next).await;
         }
         let lease = claim.prepare(store, &info, expected, &next).await?;
-        let (mut text, mut has_own_checkpoint) = (claim.text_of(&next), false);
-        if let Some(expected) = expected.filter(|_| !info.snapshot_of.is_empty()) {
+        let mut text = claim.text_of(&next);
+        let mut has_own_checkpoint = false;
+        if let Some(expected) = expected
+            && !info.snapshot_of.is_empty()
+        {
             text = with_added_views(&text, expected).unwrap_or(text);
         }
         let write = async {

@@ -128,7 +128,8 @@ impl Claim {
         if Instant::now() < self.renewal_time() {
             return false;
         }
-        let (now, then) = (self.traffic(), self.traffic_then);
+        let now = self.traffic();
+        let then = self.traffic_then;
         let errors = now.errors.saturating_sub(then.errors);
         (errors == 0 && !self.has_failed)
             || now.accepted.saturating_sub(then.accepted) > errors
@@ -136,13 +137,15 @@ impl Claim {
     }
 
     fn record_renewal(&mut self) {
-        (self.renewed_at, self.has_failed) = (Instant::now(), false);
+        self.renewed_at = Instant::now();
+        self.has_failed = false;
         self.traffic_then = self.traffic();
     }
 
     fn record_commit(&mut self) {
         self.record_renewal();
-        (self.busy_since, self.extension) = (None, Duration::ZERO);
+        self.busy_since = None;
+        self.extension = Duration::ZERO;
     }
 }
 

@@ -140,7 +140,8 @@ impl<'a> HeldCheckpoint<'a> {
                 .await
                 .is_err()
             {
-                let (next, nothing) = (self.next()?, Rows::none(self.writes.info(&[])));
+                let next = self.next()?;
+                let nothing = Rows::none(self.writes.info(&[]));
                 let writer = &mut *writer.lock().await;
                 write(writer, &nothing, Some(&self.stored), &next).await?;
                 self.stored = next;
@@ -245,10 +246,8 @@ mod tests {
         };
         let writes = Writes::new("", &found, "c", 1).unwrap();
         let read_for = async |seconds, stored: &str| {
-            let (mut sink, mut claim) = (
-                CheckpointLog(vec![stored.into()]),
-                HeldCheckpoint::new(&writes),
-            );
+            let mut sink = CheckpointLog(vec![stored.into()]);
+            let mut claim = HeldCheckpoint::new(&writes);
             let read = tokio::time::sleep(Duration::from_secs(seconds));
             let outcome = claim
                 .renew_during(&Mutex::new(Writer::new(&mut sink, None)), read)

@@ -82,8 +82,11 @@ impl Rows {
         views: &[View],
     ) -> Self {
         let mut rows = Self::none(info);
-        (rows.chunks, rows.views, rows.guarantee) = (chunks, views.into(), config.guarantee);
-        (rows.refusals.sink_id, rows.refusals.envelope) = (config.sink_id.clone(), config.envelope);
+        rows.chunks = chunks;
+        rows.views = views.into();
+        rows.guarantee = config.guarantee;
+        rows.refusals.sink_id = config.sink_id.clone();
+        rows.refusals.envelope = config.envelope;
         rows
     }
 
@@ -132,7 +135,8 @@ impl Rows {
             piece_size: Arc::default(),
             progress: Arc::default(),
         };
-        let (origin, resync_of) = (self.origin, &*self.resync_of);
+        let origin = self.origin;
+        let resync_of = &*self.resync_of;
         writer
             .write(RowOrigin::Command { origin, resync_of }, &write, &prepare)
             .await

@@ -239,7 +239,11 @@ pub(crate) struct Counted {
 
 impl DeadLetters for Counted {
     fn keep(&self, refused: &Refused<'_>) -> io::Result<u64> {
-        let waiting = (self.waiting.as_ref()).filter(|_| refused.category == AWAITS_RECORD);
+        let waiting = if refused.category == AWAITS_RECORD {
+            self.waiting.as_ref()
+        } else {
+            None
+        };
         let refused = &Refused {
             // The stores replace a key's dead letter if it is that of a snapshot.
             is_snapshot: refused.is_snapshot || waiting.is_some(),

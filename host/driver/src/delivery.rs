@@ -87,10 +87,16 @@ impl<S: Sink> Delivery<'_, S> {
     }
 
     async fn send(&mut self) -> Result<(), Error> {
-        let (write, prepare, keeps_progress) = (self.write, self.prepare, self.keeps_progress());
+        let write = self.write;
+        let prepare = self.prepare;
+        let keeps_progress = self.keeps_progress();
         let mut rows = self.choose(Pass::First).await?;
         let has_effects = rows.info().rows > 0 || !rows.info().snapshot_of.is_empty();
-        let letters = prepare.open_letters.clone().filter(|_| has_effects);
+        let letters = if has_effects {
+            prepare.open_letters.clone()
+        } else {
+            None
+        };
         if let Some(letters) = letters.clone() {
             letters.begin(&write.views, rows.info()).await;
         }
@@ -123,7 +129,8 @@ impl<S: Sink> Delivery<'_, S> {
             let ledger = self.ledger.as_ref();
             follower = ledger.and_then(|ledger| ledger.attach(&mut rows, write, keeps_progress));
         }
-        let (expected, next) = (write.expected.clone(), write.next.clone());
+        let expected = write.expected.clone();
+        let next = write.next.clone();
         let commit = self.sink.write(Box::new(rows), expected, next);
         let follower = self.ledger.as_deref_mut().zip(follower);
         let written = follow(commit.instrument(span), follower, write, prepare).await;
@@ -132,7 +139,9 @@ impl<S: Sink> Delivery<'_, S> {
             ledger.confirm_replayed(write, is_settled).await;
         }
         if let Some(letters) = letters {
-            if let Some(changes) = changes.filter(|_| !letters.is_empty()) {
+            if let Some(changes) = changes
+                && !letters.is_empty()
+            {
                 self.close_letters(&*letters, changes, is_settled);
             }
             letters.store(written.is_ok()).await;
@@ -216,7 +225,8 @@ impl<S: Sink> Delivery<'_, S> {
 
     /// Lets the ledger read the snapshots that it would otherwise record as the sink pulls them.
     async fn record_snapshots(&mut self) -> Result<(), Error> {
-        let (write, prepare) = (self.write, self.prepare);
+        let write = self.write;
+        let prepare = self.prepare;
         let Some(ledger) = self.ledger.as_deref_mut() else {
             return Ok(());
         };

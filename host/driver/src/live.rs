@@ -84,7 +84,8 @@ pub async fn tail<S: Source>(
             sources[0].send(command, Vec::new());
         }
         for (id, chunk) in live.spill()? {
-            let (spill, bytes) = (spill.clone(), chunk.byte_len());
+            let spill = spill.clone();
+            let bytes = chunk.byte_len();
             spill.add(id, chunk);
             disk.send(bytes, move || spill.write(id));
         }
@@ -100,7 +101,11 @@ pub async fn tail<S: Source>(
             return Ok(());
         }
         let has_room = disk.waiting() <= max_waiting;
-        let idle_until = live.idle_until().filter(|_| showing.is_none());
+        let idle_until = if showing.is_none() {
+            live.idle_until()
+        } else {
+            None
+        };
         let idle_until = idle_until.map(|at| start + at);
         let is_shut_down = async { shutdown.wait_for(|is_set| *is_set).await.is_ok() };
         tokio::select! {

@@ -124,7 +124,8 @@ pub(crate) async fn run_batch(
     }
     let mut look_up = BatchLookUp::new(names);
     loop {
-        let (query, next) = (look_up.query(), look_up.next_queries());
+        let query = look_up.query();
+        let next = look_up.next_queries();
         let response = match source.run_pipelined(&query, &next).await {
             Err(error) if look_up.handle_error(&error) => Table::default(),
             response => response?,
@@ -167,7 +168,8 @@ pub async fn views(
     } else {
         look_up_all(source, names, &cluster).await?
     };
-    let (mut objects, mut views) = (Vec::new(), Vec::new());
+    let mut objects = Vec::new();
+    let mut views = Vec::new();
     for (view, result) in config.views.iter().zip(results) {
         let mut found = result?;
         if config.envelope == Envelope::Upsert && view.key.is_empty() && !is_known {

@@ -141,7 +141,8 @@ impl Watchers {
         for statement in statements::subscribe_names(&watched, tables.iter().map(String::as_str)) {
             source.run(&statement).await?;
         }
-        let (mut catalog, mut block) = (Catalog::default(), S::Block::default());
+        let mut catalog = Catalog::default();
+        let mut block = S::Block::default();
         loop {
             source.fetch(&statements::fetch_or_end()).await?;
             let mut rows = 0;

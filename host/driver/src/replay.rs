@@ -170,7 +170,9 @@ async fn attempt<C: Source, S: Sink>(
     mut entries: Vec<Entry>,
     mut hooks: RepairHooks<'_, C>,
 ) -> Result<Vec<Replayed>, ReplayFailure> {
-    let (config, options, share) = (job.config, job.options, hooks.budget.as_ref());
+    let config = job.config;
+    let options = job.options;
+    let share = hooks.budget.as_ref();
     if options.prepares_rows && !options.is_rehearsal {
         prepare(source, sink, job, entries.clone(), share).await?;
     }
@@ -289,7 +291,9 @@ impl<S: Sink> GroupWrite<'_, '_, S> {
         dead_letters: Option<Arc<dyn DeadLetters>>,
         next: &str,
     ) -> Result<(), CommandFailure> {
-        let (writer, job, opened) = (&mut *self.writer, self.job, self.opened);
+        let writer = &mut *self.writer;
+        let job = self.job;
+        let opened = self.opened;
         let chunks = Vec::from_iter(replayed.iter().flat_map(|group| group.rows.clone()));
         let form = replayed.first().and_then(|group| group.events.as_ref());
         let mut views = opened.views.clone();
@@ -350,7 +354,8 @@ async fn claim<S: Sink>(
     inspection: &Inspection,
 ) -> Result<(Opened, Writes), ReplayFailure> {
     let plan = |opened: &Opened, attempt: u32| {
-        let (digest, seed) = (&config.component_digest, seed.wrapping_add(attempt.into()));
+        let digest = &config.component_digest;
+        let seed = seed.wrapping_add(attempt.into());
         let writes = Writes::new(&opened.stored, &opened.found, digest, seed)?;
         let held = Checkpoint::parse(&writes.claim, &config.sink_id).map_err(SessionError::from)?;
         Ok::<_, ReplayFailure>((writes, held))
@@ -366,14 +371,16 @@ async fn claim<S: Sink>(
         .plan_ledger(&opened.stored, &mut opened.found, config)
         .await?;
     let (mut writes, held) = plan(&opened, 0)?;
-    let (stored, mut has_raced) = (Some(opened.stored.clone()), false);
+    let stored = Some(opened.stored.clone());
+    let mut has_raced = false;
     take(writer, stored, held, |writer, stored, attempt| {
         let stored = stored.ok_or(ReplayError::NothingCommitted)?;
         let latest = inspection.admit(stored, &writer.policy, config)?;
         if is_overtaken(&latest) || latest.views != opened.views {
             return Err(CommandFailure::Overtaken.into());
         }
-        (opened, has_raced) = (latest, true);
+        opened = latest;
+        has_raced = true;
         writer.annotate(&mut opened.found);
         let held;
         (writes, held) = plan(&opened, attempt)?;

@@ -160,7 +160,8 @@ fn last(
     if let Some(error) = inspection.missing.clone() {
         return Err(SessionError::from(error).into());
     }
-    let (component, views) = (&config.component_digest, identities(inspection, config));
+    let component = &config.component_digest;
+    let views = identities(inspection, config);
     Ok(steer::reset(
         None,
         &config.sink_id,

@@ -67,7 +67,8 @@ pub async fn run<S: Source>(
     services: Services,
 ) -> Outcome {
     // Separate sink threads imply that this process runs many sinks.
-    let (has_neighbours, seed) = (options.sink_threads.is_some(), options.seed);
+    let has_neighbours = options.sink_threads.is_some();
+    let seed = options.seed;
     let (mut run, mut session) = Run::spawn(sources, sink, options, spec, services);
     if has_neighbours {
         session.spread_idle_commits(seed);
@@ -132,7 +133,9 @@ impl<B: RowBlock> Run<B> {
         spec: SinkSpec,
         mut services: Services,
     ) -> (Self, Session) {
-        let (config, progress, seed) = (options.session, options.progress, options.seed);
+        let config = options.session;
+        let progress = options.progress;
+        let seed = options.seed;
         let sink_id = || config.sink_id.clone();
         let context = services.context(&spec, &progress);
         let prefetched = std::mem::take(&mut services.prefetched);
@@ -210,7 +213,8 @@ impl<B: RowBlock> Run<B> {
             Command::Rows(rows) => drop(self.rows_to.take().map(|sink| sink.send(rows))),
             Command::HoldHistory(targets) => {
                 if let Some(lease) = &self.services.lease {
-                    let (resume, reply_to) = (session.resume_point(), self.reply_to.clone());
+                    let resume = session.resume_point();
+                    let reply_to = self.reply_to.clone();
                     lease.hold(targets, self.hold_limit, resume, reply_to, progress.clone());
                 }
             }
@@ -236,7 +240,8 @@ impl<B: RowBlock> Run<B> {
                 self.reporter.report(&notice);
             }
             Command::Spill { id, chunk } => {
-                let (spill, bytes) = (self.prepare.spill.clone(), chunk.byte_len());
+                let spill = self.prepare.spill.clone();
+                let bytes = chunk.byte_len();
                 spill.add(id, chunk);
                 self.disk.send(bytes, move || {
                     let failed = spill.write(id).err();
@@ -244,7 +249,8 @@ impl<B: RowBlock> Run<B> {
                 });
             }
             Command::DeadLetter(mut dead) => {
-                let (prepare, bytes) = (self.prepare.clone(), self.prepare.hold(&mut dead));
+                let prepare = self.prepare.clone();
+                let bytes = self.prepare.hold(&mut dead);
                 self.disk.send(bytes, move || {
                     let kept = prepare.dead_letter(&dead);
                     Some(Event::DeadLettered(kept.map_err(|e| e.to_string())))
@@ -292,7 +298,9 @@ impl<B: RowBlock> Run<B> {
 
     /// Waits for the next input, and gives it to the session.
     async fn feed(&mut self, session: &mut Session) -> Result<(), &'static str> {
-        let (start, progress, spill) = (self.start, &self.reporter.progress, &self.prepare.spill);
+        let start = self.start;
+        let progress = &self.reporter.progress;
+        let spill = &self.prepare.spill;
         // Pause reading to save spill space only while a write is running, because the end of the
         // write will wake this loop again.
         let is_reading_ahead = session.is_writing() && self.rows_to.is_none();

@@ -109,7 +109,8 @@ impl<S: Source> CatalogReader<S> {
     }
 
     async fn handle(&mut self, requests: Vec<(CatalogRequest, ReplyTo)>) {
-        let (mut names, mut waiting) = (Vec::new(), Vec::new());
+        let mut names = Vec::new();
+        let mut waiting = Vec::new();
         for (request, reply) in requests {
             self.polls
                 .retain(|(_, earlier)| !earlier.events.same_channel(&reply.events));
@@ -167,7 +168,8 @@ impl<S: Source> CatalogReader<S> {
                 .flat_map(|(ids, _)| ids)
                 .map(String::as_str)
         };
-        let (frontiers, names) = (statements::frontiers(ids()), statements::names(ids()));
+        let frontiers = statements::frontiers(ids());
+        let names = statements::names(ids());
         let frontiers = self.source.run(&frontiers).await.ok()?;
         let frontiers = Arc::new(catalog::frontiers(&frontiers).ok()?);
         let names = self.source.run(&names).await.ok()?;

@@ -232,10 +232,10 @@ pub(crate) fn spawn<S: Sink>(
             let event = match command {
                 Command::OpenSink { views } => {
                     writer.origin = origin.unwrap_or_default();
-                    let polled = match poll.filter(|_| has_instance) {
-                        Some(poll) => (writer.checkpoint().await.ok())
+                    let polled = match poll {
+                        Some(poll) if has_instance => (writer.checkpoint().await.ok())
                             .filter(|stored| poll.is_settled_by(stored.as_deref(), &sink_id)),
-                        None => None,
+                        _ => None,
                     };
                     let opened = match polled {
                         Some(stored) => Ok(stored),

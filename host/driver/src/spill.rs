@@ -99,12 +99,14 @@ impl SpillFiles {
 
 /// Splits `rows` into a copy without the strings of large text columns, and those strings.
 fn split_strings(rows: &Chunk) -> (Chunk, Vec<&[u8]>) {
-    let (mut columns, mut strings) = (Vec::new(), Vec::new());
+    let mut columns = Vec::new();
+    let mut strings = Vec::new();
     for ColumnData { validity, values } in &rows.columns {
         let values = match values {
             Values::Texts(Packed { offsets, data }) if data.len() >= IN_PLACE_BYTES => {
                 strings.push(data.as_slice());
-                let (offsets, data) = (offsets.clone(), Vec::new());
+                let offsets = offsets.clone();
+                let data = Vec::new();
                 Values::Texts(Packed { offsets, data })
             }
             values => values.clone(),
@@ -134,7 +136,8 @@ impl SpillStore for SpillFiles {
         let (file, offset) = match current {
             Some((file, offset)) if offset < file_bytes => (file, offset),
             _ => {
-                let (file, charge) = (tempfile::tempfile_in(&self.folder)?, self.total.charge());
+                let file = tempfile::tempfile_in(&self.folder)?;
+                let charge = self.total.charge();
                 (Arc::new(SpillFile { file, charge }), 0)
             }
         };
@@ -271,11 +274,14 @@ mod tests {
     fn large_small_and_empty_text_columns_are_read_as_they_were_written() -> io::Result<()> {
         let chunk = |lengths: [usize; 4]| {
             let mut chunk = Chunk::new(3, &[const { ColumnType::Text }; 4]);
-            (chunk.timestamps, chunk.ops, chunk.ordinals) = (vec![5], vec![0], vec![7]);
+            chunk.timestamps = vec![5];
+            chunk.ops = vec![0];
+            chunk.ordinals = vec![7];
             for ((column, len), byte) in chunk.columns.iter_mut().zip(lengths).zip(b'a'..) {
                 let mut texts = Packed::default();
                 texts.push(&vec![byte; len]);
-                (column.values, column.validity) = (Values::Texts(texts), Some(vec![1]));
+                column.values = Values::Texts(texts);
+                column.validity = Some(vec![1]);
             }
             chunk
         };

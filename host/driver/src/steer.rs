@@ -135,7 +135,8 @@ async fn replace(
     let writer = &mut Writer::new(sink, None).with_intent(Intent::Steer);
     let mut inspection = inspect_any_environment(source, writer, config).await?;
     refresh(writer, &mut inspection.stored).await?;
-    let (views, environment) = (identities(&inspection, config), &inspection.environment);
+    let views = identities(&inspection, config);
+    let environment = &inspection.environment;
     let environment = environment.as_deref();
     let mut plan = |stored: Option<&str>, replaces_component: bool| {
         // A damaged checkpoint may be replaced, but an intact checkpoint of another sink may not.
@@ -158,7 +159,8 @@ async fn replace(
         {
             let beyond = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
             let operator = Operator { command: 0, beyond };
-            let (id, digest) = (&config.sink_id, &config.component_digest);
+            let id = &config.sink_id;
+            let digest = &config.component_digest;
             let first = reset(None, id, digest, views.clone(), operator);
             fresh = Some(first.encode().map_err(SteerError::from)?);
         }

@@ -135,9 +135,14 @@ impl<'a, S: Sink> Writer<'a, S> {
     /// writer has no ledger, because the ledger already counts dead letters as delivered.
     pub(crate) fn for_command(sink: &'a mut S, config: &SessionConfig, seed: u64) -> Self {
         let hooks = sink.hooks();
-        let state = hooks.state.filter(|_| config.envelope == Envelope::Upsert);
+        let state = if config.envelope == Envelope::Upsert {
+            hooks.state
+        } else {
+            None
+        };
         let ledger = state.and_then(|state| {
-            let (spec, options) = (state.spec(), state.ledger()?);
+            let spec = state.spec();
+            let options = state.ledger()?;
             let mode = spec.mode().hosted_as(hooks.hosted_mode);
             Some(Ledger::new(options, config, spec, mode, seed))
         });
@@ -229,7 +234,11 @@ impl<'a, S: Sink> Writer<'a, S> {
     /// Whether the writer of the checkpoint `stored` has renewed its claim in the sink's state since this
     /// method was last called.
     pub(crate) fn is_claim_renewed(&mut self, stored: &str) -> bool {
-        let state = self.state.as_ref().filter(|_| !self.has_checkpoint_store());
+        let state = if self.has_checkpoint_store() {
+            None
+        } else {
+            self.state.as_ref()
+        };
         let last = state.and_then(|state| blocking(|| state.last_renewal()));
         let last = last.filter(|(epoch, _)| Some(*epoch) == epoch_of(stored));
         last.is_some() && std::mem::replace(&mut self.last_renewal, last) != last
@@ -270,7 +279,8 @@ impl<'a, S: Sink> Writer<'a, S> {
             attempt += 1;
         };
         let identity = self.identity.insert(found?);
-        (self.has_reserved_state, self.has_adopted_state) = (false, false);
+        self.has_reserved_state = false;
+        self.has_adopted_state = false;
         if let Some(ledger) = &mut self.ledger {
             ledger.set_stamp(identity.stamp.clone());
         }
@@ -367,7 +377,8 @@ impl<'a, S: Sink> Writer<'a, S> {
         write: &Write,
         prepare: &Prepare,
     ) -> Result<(), WriteError> {
-        let (expected, next) = (write.expected.as_deref(), &*write.next);
+        let expected = write.expected.as_deref();
+        let next = &*write.next;
         let is_claim = self.intent == Intent::Run && !self.has_checked_target;
         if is_claim {
             self.check_target(expected, next).await?;

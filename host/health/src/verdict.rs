@@ -225,10 +225,12 @@ pub fn verdict(facts: &Facts, max_lag: Duration) -> Verdict {
         Process::Unknown => of_checkpoint(facts, is_recent),
     };
     if facts.lacks_view && matches!(state, State::Running | State::Behind) {
-        (state, reason) = (State::Stuck, Reason::ViewMissing);
+        state = State::Stuck;
+        reason = Reason::ViewMissing;
     }
     if facts.is_unreadable && state == State::Running {
-        (state, reason) = (State::Unknown, Reason::Unreadable);
+        state = State::Unknown;
+        reason = Reason::Unreadable;
     }
     let is_current = match (state, reason) {
         (State::Running, _) => true,
@@ -239,7 +241,8 @@ pub fn verdict(facts: &Facts, max_lag: Duration) -> Verdict {
     };
     let warnings = warnings(facts);
     if let (State::Running, Some(first)) = (state, warnings.first()) {
-        (state, reason) = (State::Degraded, Reason::Warning(*first));
+        state = State::Degraded;
+        reason = Reason::Warning(*first);
     }
     let is_up_to_date = is_current && !facts.lacks_view && !facts.is_unreadable;
     Verdict {

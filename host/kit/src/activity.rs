@@ -58,7 +58,8 @@ impl Activity {
         self.0.send_modify(|state| {
             let hash = state.steps.hasher().hash_one(step);
             if state.steps.len() < MAX_STEPS && state.steps.insert(hash) {
-                (state.fruitless_calls, state.progressed_at) = (0, Instant::now());
+                state.fruitless_calls = 0;
+                state.progressed_at = Instant::now();
             }
         });
     }
@@ -67,7 +68,8 @@ impl Activity {
     pub(crate) async fn stalled(&self) {
         self.0.send_modify(|state| {
             state.steps.clear();
-            (state.fruitless_calls, state.progressed_at) = (0, Instant::now());
+            state.fruitless_calls = 0;
+            state.progressed_at = Instant::now();
         });
         let mut changes = self.0.subscribe();
         loop {
@@ -134,7 +136,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn only_silence_repetition_or_an_endless_call_is_a_stall() {
-        let (short, long) = (PATIENCE / 1000, PATIENCE * 2);
+        let short = PATIENCE / 1000;
+        let long = PATIENCE * 2;
         assert!(!stalls(long, short, |number| number).await);
         assert!(!stalls(short, short, |_| 0).await);
         assert!(stalls(long, short, |_| 0).await);

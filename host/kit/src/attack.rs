@@ -103,7 +103,7 @@ impl<T: Target> Arena<T> {
         let mut played = self.play_once(scenario, points).await;
         if played
             .refusal()
-            .is_some_and(|it| it.failure.code == NEEDS_CLEAR)
+            .is_some_and(|refusal| refusal.failure.code == NEEDS_CLEAR)
         {
             played.problem = None;
             played.caveats.push(LACKS_CLEAR);
@@ -117,9 +117,11 @@ impl<T: Target> Arena<T> {
             played.problem = None;
             played.caveats.push(REPEATS_BATCH);
         }
-        let refusal = played
-            .refusal()
-            .filter(|_| scenario.may_reject && points.is_empty());
+        let refusal = if scenario.may_reject && points.is_empty() {
+            played.refusal()
+        } else {
+            None
+        };
         let Some(FailedCall { call, failure }) = refusal else {
             return played;
         };
@@ -138,7 +140,8 @@ impl<T: Target> Arena<T> {
             scenario.name, failure.message
         );
         if self.play_once(&rest, &[]).await.problem.is_none() {
-            (played.problem, played.calls) = (None, 0);
+            played.problem = None;
+            played.calls = 0;
             played.notes = vec![note];
         }
         played
@@ -233,7 +236,8 @@ impl<T: Target> Arena<T> {
     ) -> Result<(), End> {
         let is_for_events = self.target.facts().guarantee == Guarantee::AtLeastOnce;
         select::check(&options.only, &options.scenarios, is_for_events)?;
-        let (is_right, knows_conflicts) = (Cell::new(true), Cell::new(true));
+        let is_right = Cell::new(true);
+        let knows_conflicts = Cell::new(true);
         let mut add = |test: Test| {
             let has_passed = test.finding.is_none();
             is_right.set(is_right.get() && has_passed);
@@ -347,10 +351,14 @@ impl<T: Target> Arena<T> {
             }
             let (test, played) = self.once(scenario, points).await?;
             // Random faults are chosen before the calls are known, so they may miss.
-            let missed = played
-                .missed
-                .filter(|_| random::seed(&scenario.name).is_none());
-            if let Some(point) = missed.filter(|_| test.finding.is_none()) {
+            let missed = if random::seed(&scenario.name).is_none() {
+                played.missed
+            } else {
+                None
+            };
+            if let Some(point) = missed
+                && test.finding.is_none()
+            {
                 return Err(End::Unusable(no_call(&test.id, point, played.calls)));
             }
             add(test)?;
@@ -456,7 +464,9 @@ impl<T: Target> Arena<T> {
             (scenario, points, played)
         });
         let mut played = futures::stream::iter(runs).buffered(jobs.max(1));
-        let (mut count, mut found, mut notes) = (0, None, BTreeSet::<&str>::new());
+        let mut count = 0;
+        let mut found = None;
+        let mut notes = BTreeSet::<&str>::new();
         while let Some(run) = played.next().await {
             if found.is_some() {
                 continue;

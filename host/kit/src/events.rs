@@ -74,20 +74,25 @@ pub(crate) fn judge(
     let accepted = deliveries
         .iter()
         .enumerate()
-        .filter(|(_, it)| it.is_accepted);
-    let places = words.places(accepted.map(|(number, it)| (number, &*it.text)));
-    let attempts = words.places(deliveries.iter().map(|it| &*it.text).enumerate());
+        .filter(|(_, delivery)| delivery.is_accepted);
+    let places = words.places(accepted.map(|(number, delivery)| (number, &*delivery.text)));
+    let attempts = words.places(
+        deliveries
+            .iter()
+            .map(|delivery| &*delivery.text)
+            .enumerate(),
+    );
     let ends = batches.iter().skip(1).map(|batch| batch.from);
     let ends = ends.chain([deliveries.len()]);
     let mut marks = Vec::new();
     for (Sent { from, moves }, end) in batches.iter().zip(ends) {
-        let has_new = |it: &&Move| it.row.is_some() && !it.is_passing;
+        let has_new = |change: &&Move| change.row.is_some() && !change.is_passing;
         let own = deliveries.get(*from..end).unwrap_or_default();
         let new: Vec<_> = moves.iter().filter(has_new).collect();
         if !new.is_empty() && !own.iter().any(|delivery| delivery.is_accepted) {
             return Err(Problem::NotSent(shown(new)));
         }
-        for mut mark in moves.iter().flat_map(|it| marks_of(it, &words)) {
+        for mut mark in moves.iter().flat_map(|change| marks_of(change, &words)) {
             let (before, since) = {
                 let places = &places[mark.number];
                 places.split_at(places.partition_point(|place| place < from))
@@ -162,9 +167,15 @@ fn in_order(marks: &[Mark<'_>]) -> Result<(), Problem> {
 
 /// The words of all rows of a scenario.
 fn words(scenario: &Scenario) -> Result<Words<'_>, BuildError> {
-    let (mut rows, mut keys, mut texts) = (HashMap::new(), HashMap::new(), Vec::new());
+    let mut rows = HashMap::new();
+    let mut keys = HashMap::new();
+    let mut texts = Vec::new();
     for Change { view, row, .. } in scenario.all_changes() {
-        let Some(spec) = scenario.views.iter().find(|it| it.name == *view) else {
+        let Some(spec) = scenario
+            .views
+            .iter()
+            .find(|candidate| candidate.name == *view)
+        else {
             continue;
         };
         let next = (rows.len(), keys.len());
@@ -191,7 +202,7 @@ fn marks_of<'a>(of: &'a Move, words: &Words<'_>) -> Vec<Mark<'a>> {
     let Some(row) = &of.row else {
         let keys = of.key.iter().flatten();
         let word = keys.filter_map(|text| words.of(text, true)).next();
-        let word = word.filter(|_| !of.is_passing);
+        let word = if of.is_passing { None } else { word };
         return word
             .map(|word| mark(Kind::Deletions, true, word))
             .into_iter()
@@ -207,7 +218,13 @@ fn marks_of<'a>(of: &'a Move, words: &Words<'_>) -> Vec<Mark<'a>> {
         };
         let is_key = of.key.iter().flatten().any(|value| value == text);
         let word = match is_key {
-            true => words.of(text, true).filter(|_| !of.is_passing),
+            true => {
+                if of.is_passing {
+                    None
+                } else {
+                    words.of(text, true)
+                }
+            }
             false => words.of(text, false),
         };
         if let Some(word) = word.filter(|(number, _)| seen.insert(*number)) {
@@ -332,7 +349,8 @@ mod tests {
         let text = "view v (id integer, a text, b text) key (id)\nbatch\n\
             + v [1, \"first\", \"omitted\"]\nthen\n= v [1, \"second\", \"hidden\"]";
         let scenario = Scenario::parse("s", text).expect("a scenario");
-        let (world, view) = (World::new(), &scenario.views[0]);
+        let world = World::new();
+        let view = &scenario.views[0];
         world.create(&view.name, &view.columns, &view.key);
         let Step::Batch(times) = &scenario.steps[0] else {
             panic!("no batch")

@@ -48,7 +48,8 @@ pub(crate) fn scenario(seed: u64, is_for_events: bool) -> (Scenario, Vec<Point>)
     };
     let mut dice = Dice { seed, thrown: 0 };
     let mut text = format!("# Random changes.\n{VIEWS}");
-    let (mut last_puts, mut deleted) = (HashMap::new(), Vec::<String>::new());
+    let mut last_puts = HashMap::new();
+    let mut deleted = Vec::<String>::new();
     for batch in 0..3 + dice.below(4) {
         if batch > 0 {
             text += match dice.below(12) {
@@ -60,13 +61,14 @@ pub(crate) fn scenario(seed: u64, is_for_events: bool) -> (Scenario, Vec<Point>)
         }
         text += "batch\n";
         // By chance alone, a deleted row would too rarely return unchanged.
-        text.extend(
-            deleted
-                .drain(..)
-                .filter(|_| !is_for_events && dice.below(2) == 0),
-        );
+        for line in deleted.drain(..) {
+            if !is_for_events && dice.below(2) == 0 {
+                text.extend([line]);
+            }
+        }
         for _ in 0..dice.below(7) {
-            let (id, value) = (dice.below(keys), dice.below(values));
+            let id = dice.below(keys);
+            let value = dice.below(values);
             let choice = dice.below(6);
             let (key, value) = match choice {
                 0..=2 => (format!("a [{id}"), format!("\"text{value:03}\"")),

@@ -162,7 +162,9 @@ impl Record {
     /// Whether a fault has struck after which a correct sink may stop or reject rows.
     pub(crate) fn may_give_up(&self) -> bool {
         let log = self.log();
-        log.struck.iter().any(|it| it.fault.may_be_permanent())
+        log.struck
+            .iter()
+            .any(|struck| struck.fault.may_be_permanent())
     }
 
     /// The first planned fault that was not injected.
@@ -175,7 +177,11 @@ impl Record {
     /// The first failed call, if the target has never responded.
     pub(crate) fn outage(&self) -> Option<String> {
         let log = self.log();
-        log.outage.clone().filter(|_| !log.has_answer)
+        if log.has_answer {
+            None
+        } else {
+            log.outage.clone()
+        }
     }
 }
 

@@ -58,7 +58,7 @@ fn item_errors(url: &str, body: &[u8]) -> Option<String> {
     let (host, path) = url.split_once("://")?.1.split_once('/')?;
     let lines = || {
         body.split(|byte| *byte == b'\n')
-            .filter(|it| !it.is_empty())
+            .filter(|line| !line.is_empty())
     };
     let request = || serde_json::from_slice::<Value>(body).ok();
     let response = if path.rsplit('/').next() == Some("_bulk") {
@@ -114,8 +114,9 @@ fn aws(request: &Value) -> Option<Value> {
         Some(json!({ "FailedRecordCount": records.len(), "Records": records }))
     } else if has("QueueUrl") {
         let entries = request["Entries"].as_array()?.iter();
-        let failed = entries
-            .map(|it| json!({ "Id": it["Id"], "SenderFault": false, "Code": "InternalError" }));
+        let failed = entries.map(
+            |entry| json!({ "Id": entry["Id"], "SenderFault": false, "Code": "InternalError" }),
+        );
         Some(json!({ "Successful": [], "Failed": Value::from_iter(failed) }))
     } else {
         None

@@ -199,8 +199,9 @@ impl Interposer for Tap {
         log.calls += 1;
         let number = log.calls;
         let item_errors = &self.record.item_errors;
-        let impossible = Fault::every()
-            .filter(|it| !is_possible(*it, call, item_errors) || self.record.exempt.contains(it));
+        let impossible = Fault::every().filter(|fault| {
+            !is_possible(*fault, call, item_errors) || self.record.exempt.contains(fault)
+        });
         let impossible = impossible.map(|fault| Point {
             call: number,
             fault,
@@ -318,13 +319,18 @@ impl Interposer for Tap {
 
     fn response_body(&self, number: u64) -> Option<Body> {
         let mut requests = self.requests();
-        let request = requests.iter_mut().find(|it| it.number == number)?;
+        let request = requests
+            .iter_mut()
+            .find(|request| request.number == number)?;
         request.response.take()
     }
 
     fn exhausted_quota(&self) -> Option<Duration> {
         let mut log = self.record.log();
-        log.quota.as_mut().filter(|_| self.worker > 0)?.take()
+        if self.worker == 0 {
+            return None;
+        }
+        log.quota.as_mut()?.take()
     }
 
     fn warned(&self, hazard: Hazard, text: &str) {

@@ -130,7 +130,8 @@ impl<S: Sink> Sink for Watched<S> {
             self.shown(expected.as_deref())
         ));
         self.tap.record.log().checkpoints.insert(next.clone());
-        let (next_shown, given) = (self.shown(Some(&next)), next.clone());
+        let next_shown = self.shown(Some(&next));
+        let given = next.clone();
         let has_rows = rows.info().rows > 0;
         let rows = Box::new(Pulled {
             rows,
@@ -154,7 +155,7 @@ impl<S: Sink> Sink for Watched<S> {
                 // An SDK's guard has failed the write, where the host would only have warned.
                 if let SinkError::Retryable(failure) | SinkError::Permanent(failure) = error {
                     let mut hazards = [Hazard::RequestOpen, Hazard::RequestFailed].into_iter();
-                    if let Some(hazard) = hazards.find(|it| it.code() == failure.code) {
+                    if let Some(hazard) = hazards.find(|hazard| hazard.code() == failure.code) {
                         self.tap.record.warns(hazard, &failure.message);
                     }
                 }

@@ -90,12 +90,18 @@ mod tests {
 
     fn tenant(created: i64, namespaces: &[&str], granted: &[&str]) -> TenantResource {
         let mut tenant = TenantResource {
-            namespaces: namespaces.iter().map(|it| it.to_string()).collect(),
+            namespaces: namespaces
+                .iter()
+                .map(|namespace| namespace.to_string())
+                .collect(),
             max_sinks: 2,
             ..TenantResource::default()
         };
         tenant.metadata.created = created;
-        tenant.status.namespaces = granted.iter().map(|it| it.to_string()).collect();
+        tenant.status.namespaces = granted
+            .iter()
+            .map(|namespace| namespace.to_string())
+            .collect();
         tenant
     }
 
@@ -113,7 +119,11 @@ mod tests {
         found.sort_by_key(|(key, ..)| *key);
         let outcomes = found.into_iter().map(|(.., outcome)| outcome);
         outcomes
-            .map(|it| it.map(|name| sink_id(&name)).map_err(|it| it.reason))
+            .map(|outcome| {
+                outcome
+                    .map(|name| sink_id(&name))
+                    .map_err(|rejection| rejection.reason)
+            })
             .collect()
     }
 

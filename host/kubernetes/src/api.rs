@@ -185,7 +185,8 @@ impl ApiServer {
     }
 
     fn api(&self, kind: Kind, namespace: &str) -> Api<Object> {
-        let (client, resource) = (self.client.clone(), kind.resource());
+        let client = self.client.clone();
+        let resource = kind.resource();
         if namespace.is_empty() {
             Api::all_with(client, &resource)
         } else {
@@ -250,7 +251,8 @@ impl ApiServer {
             field_manager: Some(FIELD_MANAGER.into()),
             ..PatchParams::default()
         };
-        let (api, patch) = (self.api(kind, namespace), Patch::Merge(patch));
+        let api = self.api(kind, namespace);
+        let patch = Patch::Merge(patch);
         unless_outdated(with_timeout(api.patch_status(name, &params, &patch)).await?)
     }
 
@@ -284,7 +286,8 @@ impl ApiServer {
     /// Creates or updates a Lease.
     pub async fn apply_lease(&self, name: &str, lease: Value) -> Result<(), String> {
         let params = PatchParams::apply(FIELD_MANAGER).force();
-        let (api, patch) = (self.api(Kind::Lease, &self.namespace), Patch::Apply(lease));
+        let api = self.api(Kind::Lease, &self.namespace);
+        let patch = Patch::Apply(lease);
         let applied = with_timeout(api.patch(name, &params, &patch)).await?;
         applied.map_err(describe)
     }

@@ -70,18 +70,24 @@ impl Assignment {
     pub(crate) fn listing(&self) -> Listing {
         let mut documents = Documents::default();
         for (name, tenant) in &self.tenants {
-            let document = tenant.document.iter().map(|it| (name.clone(), it.clone()));
+            let document = tenant
+                .document
+                .iter()
+                .map(|document| (name.clone(), document.clone()));
             documents.tenants.extend(document);
         }
         for (name, sink) in &self.sinks {
-            let document = sink.document.iter().map(|it| (name.clone(), it.clone()));
+            let document = sink
+                .document
+                .iter()
+                .map(|document| (name.clone(), document.clone()));
             documents.sinks.extend(document);
         }
         let mut listing = documents.listing(&self.root, self.serve.clone(), |_| None);
         let of_sinks = listing
             .sinks
             .values_mut()
-            .filter_map(|it| it.as_mut().err());
+            .filter_map(|sink| sink.as_mut().err());
         of_sinks
             .chain(&mut listing.problems)
             .for_each(refer_to_kubectl);
@@ -122,11 +128,15 @@ impl Assignment {
         let listing = self.listing();
         let mut validation = Validation::default();
         let problems = listing.problems.iter();
-        let problems: BTreeMap<_, _> = problems.filter_map(|it| Some((it.file()?, it))).collect();
+        let problems: BTreeMap<_, _> = problems
+            .filter_map(|problem| Some((problem.file()?, problem)))
+            .collect();
         for (name, tenant) in &self.tenants {
             let problem = problems.get(&*tenant_path(&self.root, name));
             let rejection = tenant.document.as_ref().err().cloned();
-            if let Some(rejection) = rejection.or_else(|| problem.map(|it| invalid_spec(it))) {
+            if let Some(rejection) =
+                rejection.or_else(|| problem.map(|problem| invalid_spec(problem)))
+            {
                 validation.tenants.insert(name.clone(), rejection);
             } else if let Ok(document) = &tenant.document {
                 validation.grants.insert(name.clone(), Grants::of(document));
@@ -144,7 +154,7 @@ impl Assignment {
                     );
                     Err(Rejection::new(Reason::TenantNotReady, message))
                 }
-                (.., Some(sink)) => sink.as_ref().map(|it| it.content).map_err(invalid_spec),
+                (.., Some(sink)) => sink.as_ref().map(|sink| sink.content).map_err(invalid_spec),
                 (.., None) => continue,
             };
             validation.sinks.insert(name.clone(), outcome);
@@ -227,7 +237,7 @@ impl DesiredStateSource for AssignmentSource {
 impl SinkCatalog for AssignmentSource {
     fn contains(&self, name: &SinkName) -> bool {
         let assignment = self.0.borrow();
-        (assignment.as_ref()).is_some_and(|it| it.catalog.specs.contains_key(name))
+        (assignment.as_ref()).is_some_and(|assignment| assignment.catalog.specs.contains_key(name))
     }
 
     fn get(&self, name: &SinkName) -> Option<TenantSink> {

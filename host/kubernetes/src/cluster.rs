@@ -113,7 +113,8 @@ impl Cluster {
                     Kind::Sink => self.sinks.clear(),
                     Kind::Secret => self.secrets.clear(),
                     Kind::Lease => {
-                        let names: BTreeSet<_> = objects.iter().map(|it| key(it).1).collect();
+                        let names: BTreeSet<_> =
+                            objects.iter().map(|object| key(object).1).collect();
                         self.members.retain(|name| names.contains(name));
                     }
                 }

@@ -183,12 +183,17 @@ fn definition(
 fn structural(schema: &Value) -> Value {
     let alternatives = ["anyOf", "oneOf", "allOf"].map(|key| schema[key].as_array());
     let alternatives = alternatives.into_iter().flatten().flatten();
-    let alternatives: Vec<_> = alternatives.filter(|it| it["type"] != "null").collect();
+    let alternatives: Vec<_> = alternatives
+        .filter(|alternative| alternative["type"] != "null")
+        .collect();
     let mut result = match alternatives[..] {
         [] => json!({}),
         [only] => structural(only),
         _ => {
-            let values: Vec<_> = alternatives.iter().map(|it| &it["const"]).collect();
+            let values: Vec<_> = alternatives
+                .iter()
+                .map(|alternative| &alternative["const"])
+                .collect();
             json!({ "type": "string", "enum": values })
         }
     };
@@ -198,7 +203,7 @@ fn structural(schema: &Value) -> Value {
     let not_null = |list: &Value| -> Vec<Value> {
         let items = list.as_array().into_iter().flatten();
         items
-            .filter(|it| !it.is_null() && *it != "null")
+            .filter(|item| !item.is_null() && *item != "null")
             .cloned()
             .collect()
     };
@@ -227,7 +232,7 @@ fn structural(schema: &Value) -> Value {
     if let Some(properties) = schema["properties"].as_object() {
         let properties = properties
             .iter()
-            .map(|(name, it)| (name.clone(), structural(it)));
+            .map(|(name, property)| (name.clone(), structural(property)));
         result["properties"] = properties.collect::<Map<_, _>>().into();
     }
     if let Some(items) = schema.get("items") {

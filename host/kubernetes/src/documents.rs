@@ -75,8 +75,9 @@ pub fn sink(spec: &str) -> Result<String, Rejection> {
         return Err(invalid("spec.enabled", "use spec.state instead"));
     }
     let component = spec.get_mut("component").and_then(Value::as_object_mut);
-    let Some(component) = component.filter(|it| {
-        it.contains_key("builtin") != it.contains_key("image") && !it.contains_key("file")
+    let Some(component) = component.filter(|component| {
+        component.contains_key("builtin") != component.contains_key("image")
+            && !component.contains_key("file")
     }) else {
         let message = "set either builtin or image; a Sink cannot name a file";
         return Err(invalid("spec.component", message));
@@ -101,7 +102,9 @@ pub fn source(spec: &str) -> Option<String> {
     }
     let views = source["views"].as_array().into_iter().flatten();
     let objects = [source].into_iter().chain(views);
-    let objects: Vec<_> = objects.filter_map(|it| it["object"].as_str()).collect();
+    let objects: Vec<_> = objects
+        .filter_map(|object| object["object"].as_str())
+        .collect();
     match objects.len() {
         0 => None,
         1..=LISTED => Some(objects.join(",")),
@@ -136,13 +139,13 @@ pub fn tenant(
         let field = format!("spec.{name}");
         // In these sections the operator chooses the keys, which may look like settings.
         let is_named = ["secrets", "postgres", "signing", "registries"].contains(&name.as_str());
-        match value.as_object_mut().filter(|_| is_named) {
-            Some(entries) => {
+        match value.as_object_mut() {
+            Some(entries) if is_named => {
                 for (name, entry) in entries {
                     resolver.resolve(&format!("{field}.{name}"), entry)?;
                 }
             }
-            None => resolver.resolve(&field, value)?,
+            _ => resolver.resolve(&field, value)?,
         }
     }
     require_shared_stores(&mut spec)?;
@@ -177,7 +180,7 @@ fn move_ca_files(
     for (name, connection) in connections {
         let ca_file = connection
             .as_object_mut()
-            .and_then(|it| it.remove("ca_file"));
+            .and_then(|table| table.remove("ca_file"));
         let Some(Value::String(path)) = ca_file else {
             continue;
         };
@@ -252,7 +255,7 @@ impl Resolver<'_> {
         // Otherwise the error would show only when a worker starts, and stop the running sinks.
         let is_connection = ["spec.materialize.", "spec.postgres."]
             .iter()
-            .any(|it| field.starts_with(it));
+            .any(|prefix| field.starts_with(prefix));
         let text = String::from_utf8_lossy(key.value(self.secrets).unwrap_or_default());
         if is_connection
             && field.ends_with(".ca_file")
@@ -289,13 +292,13 @@ fn check_token_file(field: &str, value: &Value) -> Result<(), Rejection> {
 fn require_shared_stores(spec: &mut Map<String, Value>) -> Result<(), Rejection> {
     let store = |section: &str| spec.get(section)?.get("store")?.as_str();
     let refused = |message: &str| Err(Rejection::new(Reason::StateNotShared, message));
-    let Some(checkpoints) = store("checkpoint").filter(|it| !it.starts_with("file:")) else {
+    let Some(checkpoints) = store("checkpoint").filter(|store| !store.starts_with("file:")) else {
         return refused(
             "spec.checkpoint.store: checkpoints and dead letters in files would be lost with the \
              pod; set it to postgres:NAME, with a connection in spec.postgres",
         );
     };
-    let in_postgres = Some(checkpoints).filter(|it| it.starts_with("postgres:"));
+    let in_postgres = Some(checkpoints).filter(|store| store.starts_with("postgres:"));
     let Some(shared) = store("dead_letter").or(in_postgres) else {
         return refused(
             "spec.dead_letter.store: dead letters in files would be lost with the pod; set it to \

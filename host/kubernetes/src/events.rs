@@ -53,7 +53,12 @@ impl EventRecorder {
         is_handover: bool,
         now: Instant,
     ) -> Vec<Event> {
-        let outline = |it: &SinkStatus| (it.pod.clone(), it.stalled().map(|(reason, _)| reason));
+        let outline = |status: &SinkStatus| {
+            (
+                status.pod.clone(),
+                status.stalled().map(|(reason, _)| reason),
+            )
+        };
         let previous = self.previous.replace(outline(next));
         let (pod, stalled) = previous.unwrap_or_else(|| outline(stored));
         let mut events = Vec::new();
@@ -69,7 +74,9 @@ impl EventRecorder {
                 is_warning: !is_handover,
             });
         }
-        if let Some((reason, message)) = next.stalled().filter(|it| Some(&it.0) != stalled.as_ref())
+        if let Some((reason, message)) = next
+            .stalled()
+            .filter(|next| Some(&next.0) != stalled.as_ref())
         {
             events.push(Event {
                 reason: "Stalled".into(),
@@ -83,7 +90,9 @@ impl EventRecorder {
     /// The Events for the new entries of the worker's event log.
     pub fn of_worker(&mut self, record: &Record, now: Instant) -> Vec<Event> {
         let log = record.progress.events();
-        let entries = log.iter().map(|it| (it.message.to_string(), it.count));
+        let entries = log
+            .iter()
+            .map(|entry| (entry.message.to_string(), entry.count));
         let seen = std::mem::replace(&mut self.seen, entries.collect());
         let entries = log.into_iter().zip(&self.seen);
         // A start would double the Events of every move.
@@ -175,7 +184,8 @@ mod tests {
             sink: "a".into(),
         };
         let record = Record::new(name, "acme.a".into(), false);
-        let (mut recorder, start) = (EventRecorder::default(), Instant::now());
+        let mut recorder = EventRecorder::default();
+        let start = Instant::now();
         let mut reasons = Vec::new();
         for second in 0..=600 {
             record.progress.record_warning("retry", "Retried");

@@ -29,8 +29,10 @@ impl Grants {
         Self {
             objects: Vec::deserialize(&tenant["objects"]).unwrap_or_default(),
             postgres: names(&tenant["postgres"], |name, _| !stores.contains(&Some(name))),
-            redis: names(&tenant["capabilities"]["redis"], |_, it| it.is_object()),
-            secrets: names(&tenant["secrets"], |_, it| it["hosts"].is_array()),
+            redis: names(&tenant["capabilities"]["redis"], |_, connection| {
+                connection.is_object()
+            }),
+            secrets: names(&tenant["secrets"], |_, secret| secret["hosts"].is_array()),
             signing: names(&tenant["signing"], |_, _| true),
         }
     }

@@ -95,7 +95,7 @@ impl Membership {
 
     /// The members that accept sinks.
     pub fn active(&self) -> impl Iterator<Item = &str> {
-        let active = self.leases.iter().filter(|(_, it)| !it.0.is_draining);
+        let active = self.leases.iter().filter(|(_, lease)| !lease.0.is_draining);
         active.map(|(name, _)| name.as_str())
     }
 

@@ -71,7 +71,11 @@ impl<'a> Placement<'a> {
     }
 
     fn owner(&self, sink: Placeable<'_>) -> Option<&'a str> {
-        let pinned = sink.reported_pod.filter(|_| sink.is_pinned);
+        let pinned = if sink.is_pinned {
+            sink.reported_pod
+        } else {
+            None
+        };
         let pinned = pinned.and_then(|pinned| self.0.iter().find(|(name, _)| *name == pinned));
         let pinned = pinned.map(|(name, _)| *name);
         pinned.or_else(|| self.preferred(sink.hash))
@@ -104,7 +108,8 @@ mod tests {
     fn a_new_pod_takes_its_share_and_nothing_else_moves() {
         let pods: Vec<_> = (0..21).map(|pod| format!("pod-{pod}")).collect();
         for count in 2..=pods.len() {
-            let (before, after) = (owners(&pods[..count - 1]), owners(&pods[..count]));
+            let before = owners(&pods[..count - 1]);
+            let after = owners(&pods[..count]);
             let moved: Vec<_> = before.iter().zip(&after).filter(|(a, b)| a != b).collect();
             assert!(moved.iter().all(|(_, to)| **to == pods[count - 1]));
             let share = (moved.len() * count) as f64 / SINKS as f64;
@@ -115,7 +120,8 @@ mod tests {
     #[test]
     fn placement_is_the_same_in_every_version_and_for_any_order_of_pods() {
         let pods = |names: [&str; 3]| names.map(String::from);
-        let (sorted, shuffled) = (pods(["a", "b", "c"]), pods(["c", "a", "b"]));
+        let sorted = pods(["a", "b", "c"]);
+        let shuffled = pods(["c", "a", "b"]);
         assert_eq!(owners(&sorted), owners(&shuffled));
         assert_eq!(owners(&sorted)[..16].concat(), "cbccaabaacccbbab");
     }

@@ -61,7 +61,8 @@ impl Reporter {
         for ((namespace, name), write) in self.throttle.select(writes, Instant::now()) {
             let api = self.api.clone();
             self.requests.spawn(async move {
-                let (key, version) = ((&*namespace, &*name), &write.resource_version);
+                let key = (&*namespace, &*name);
+                let version = &write.resource_version;
                 api.write_status(write.kind, key, version, write.status)
                     .await
             });

@@ -143,7 +143,7 @@ impl SinkStatus {
         let rejection = report.rejection();
         let is_rejected = rejection
             .as_ref()
-            .map(|it| it.reason != Reason::StartFailed);
+            .map(|rejection| rejection.reason != Reason::StartFailed);
         let rejected = rejection.map(Rejection::into_cause);
         let obstacle = rejected.clone().or_else(|| report.obstacle());
         let abnormal = match &report.worker {
@@ -176,7 +176,10 @@ impl SinkStatus {
         };
         let last_error = last_error.map(|(code, message)| {
             let message = truncated(message);
-            let same = self.last_error.as_ref().filter(|it| it.message == message);
+            let same = self
+                .last_error
+                .as_ref()
+                .filter(|last_error| last_error.message == message);
             let time = same.map_or(now, |same| &same.time).into();
             LastError {
                 code,
@@ -210,7 +213,9 @@ impl SinkStatus {
         let mut status = self.clone();
         let cause = ("Stopped".into(), "no pod runs this sink".into());
         let conditions = Conditions::new(&self.conditions, self.observed_generation, now);
-        status.conditions.retain(|it| it.kind == ACCEPTED);
+        status
+            .conditions
+            .retain(|condition| condition.kind == ACCEPTED);
         let readiness = conditions.readiness(Some(cause), Some(STALLED));
         status.conditions.extend(readiness);
         let cause = ("Stopped".into(), String::new());
@@ -225,13 +230,17 @@ impl SinkStatus {
 
     /// Why the sink needs attention.
     pub fn stalled(&self) -> Option<Cause> {
-        let found = self.conditions.iter().find(|it| it.kind == STALLED)?;
+        let found = self
+            .conditions
+            .iter()
+            .find(|condition| condition.kind == STALLED)?;
         Some((found.reason.clone(), found.message.clone()))
     }
 
     /// Whether this generation of the spec was rejected.
     pub fn rejects(&self, generation: i64) -> bool {
-        let is_rejection = |it: &Condition| it.kind == ACCEPTED && it.status == "False";
+        let is_rejection =
+            |condition: &Condition| condition.kind == ACCEPTED && condition.status == "False";
         self.observed_generation == generation && self.conditions.iter().any(is_rejection)
     }
 
@@ -246,8 +255,10 @@ impl SinkStatus {
             outline.last_verification = None;
             // The CRD of 0.1.2 prunes these fields, so they would differ after every write.
             if self.lease.is_none() {
-                (outline.lease, outline.source) = (None, None);
-                (outline.dead_letters, outline.grants) = (None, None);
+                outline.lease = None;
+                outline.source = None;
+                outline.dead_letters = None;
+                outline.grants = None;
             }
             (outline.last_error.take().is_some(), outline)
         };
@@ -321,14 +332,16 @@ impl<'a> Conditions<'a> {
 
     fn condition(&self, kind: &str, status: &str, (reason, message): Cause) -> Condition {
         let mut previous = self.previous.iter();
-        let same = previous.find(|it| it.kind == kind && it.status == status);
+        let same = previous.find(|condition| condition.kind == kind && condition.status == status);
         Condition {
             kind: kind.into(),
             status: status.into(),
             reason,
             message: truncated(message),
             observed_generation: self.generation,
-            last_transition_time: same.map_or(self.now, |it| &it.last_transition_time).into(),
+            last_transition_time: same
+                .map_or(self.now, |condition| &condition.last_transition_time)
+                .into(),
         }
     }
 }

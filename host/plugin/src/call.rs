@@ -105,7 +105,8 @@ impl Clocks {
     /// Restarts the CPU and call clocks when a snapshot advances, because a snapshot can have any
     /// size. A limit that the operator has lowered still applies to the whole call.
     pub(crate) fn renew(&self) {
-        let ([(_, cpu), _, (_, call)], default) = (self.limits, Limits::default());
+        let [(_, cpu), _, (_, call)] = self.limits;
+        let default = Limits::default();
         if cpu >= default.cpu_timeout {
             self.cpu.store(0, Relaxed);
         }
@@ -156,7 +157,8 @@ impl Clocks {
     /// Returns an error if any clock has exceeded its limit.
     pub(crate) fn check(&self) -> Result<(), Exceeded> {
         for ((limit, allowed), time) in self.limits.into_iter().zip(self.times()) {
-            let (time, allowed) = (time.as_millis() as u64, allowed.as_millis() as u64);
+            let time = time.as_millis() as u64;
+            let allowed = allowed.as_millis() as u64;
             self.usage.check(limit, time, allowed)?;
         }
         Ok(())
@@ -318,7 +320,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn time_in_the_request_queue_is_no_timeout() {
-        let (clocks, wait) = (clocks(LONG, 50, 50), Duration::from_secs(3600));
+        let clocks = clocks(LONG, 50, 50);
+        let wait = Duration::from_secs(3600);
         let start = Instant::now();
         let call = async {
             // Two requests wait at the same time.

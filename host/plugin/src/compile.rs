@@ -174,8 +174,9 @@ impl CompilerProcess {
 
     /// Sends the component to `child` and collects its output. Returns `None` on a timeout.
     fn wait(&self, mut child: Child, component: &[u8]) -> io::Result<Option<Ended>> {
-        let (input, output, errors) =
-            (child.stdin.take(), child.stdout.take(), child.stderr.take());
+        let input = child.stdin.take();
+        let output = child.stdout.take();
+        let errors = child.stderr.take();
         let (tell, told) = mpsc::channel();
         let most = self.compiled_size.saturating_add(1);
         std::thread::scope(|scope| {

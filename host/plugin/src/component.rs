@@ -290,7 +290,8 @@ impl SinkComponent {
     /// A new instance in a store of its own.
     async fn instantiate(&self, mut state: State) -> wasmtime::Result<Instance> {
         state.script.clone_from(&self.script);
-        let (brought_along, handles) = (state.brought_along(), state.most_handles());
+        let brought_along = state.brought_along();
+        let handles = state.most_handles();
         let mut store = Store::new(self.pre.engine(), state);
         store.data_mut().growth.set_component(self.engine.limits);
         store.limiter(|state| &mut state.growth);
@@ -364,7 +365,11 @@ fn compiled(engine: &Engine, binary: &Binary) -> Result<Component, LoadError> {
             .get(wasm, &Origin::new(wasm, &binary.digest))
     };
     let is_large = binary.bytes.len() >= BASELINE_SIZE;
-    let baseline = engine.baseline.as_ref().filter(|_| is_large);
+    let baseline = if is_large {
+        engine.baseline.as_ref()
+    } else {
+        None
+    };
     let lookup = || cached(&engine.wasm).or_else(|| cached(baseline?));
     if let Some(component) = lookup() {
         return Ok(component);

@@ -100,8 +100,10 @@ impl Evidence {
         let response = (self.responses).cause_of(failure, exception.unwrap_or_default());
         let origin = response
             .as_ref()
-            .map(|it| clean(&it.origin, MAX_NAME_BYTES));
-        let has_response = response.as_ref().is_some_and(|it| it.status.is_some());
+            .map(|response| clean(&response.origin, MAX_NAME_BYTES));
+        let has_response = response
+            .as_ref()
+            .is_some_and(|response| response.status.is_some());
         let has_exception = exception.is_some();
         let has_row = self.row.is_some();
         let trace = Vec::from_iter([self.row, self.exception, self.stack].into_iter().flatten());
@@ -165,7 +167,8 @@ mod tests {
                 retry_after_ms: None,
             })
         };
-        let (kept, mut error) = (Kept::default(), failure("it failed."));
+        let kept = Kept::default();
+        let mut error = failure("it failed.");
         evidence.record(&kept, "write", &mut error);
         let expected = "it failed. The response of http://h is shown by `show`";
         assert_eq!(error, failure(expected));
@@ -173,7 +176,10 @@ mod tests {
         let kept = kept.0.lock().expect("no panic");
         assert_eq!(kept.len(), 1);
         assert_eq!(kept[0].trace.as_deref(), Some("KeyError: ann\nstack"));
-        assert_eq!(kept[0].response.as_ref().map(|it| &*it.body), Some("bob"));
+        assert_eq!(
+            kept[0].response.as_ref().map(|response| &*response.body),
+            Some("bob")
+        );
     }
 
     #[test]

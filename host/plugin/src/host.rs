@@ -85,7 +85,8 @@ impl HostState {
     /// # Errors
     /// Returns an error if `limits.handles` or the budget is exhausted.
     pub fn new_handle(&mut self) -> Result<u32, Exceeded> {
-        let (live, allowed) = (self.handles.live() + 1, self.limits().handles);
+        let live = self.handles.live() + 1;
+        let allowed = self.limits().handles;
         self.check(Limit::Handles, live as u64, allowed as u64)?;
         self.handles.give()
     }

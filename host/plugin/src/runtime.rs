@@ -39,7 +39,8 @@ pub(crate) fn new(strategy: Strategy, pool: Option<u32>) -> Result<wasmtime::Eng
 /// when its instance ends, so the next instance finds them zeroed.
 fn places(instances: u32, limits: &ComponentLimits) -> PoolingAllocationConfig {
     let number = |limit: u64| u32::try_from(limit).unwrap_or(u32::MAX);
-    let (memories, tables) = (number(limits.memories), number(limits.tables));
+    let memories = number(limits.memories);
+    let tables = number(limits.tables);
     let mut places = PoolingAllocationConfig::new();
     places
         .total_component_instances(instances)

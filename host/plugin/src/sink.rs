@@ -156,7 +156,7 @@ impl PluginSink {
             config: self.options.config_json.clone(),
             views: sink_views
                 .iter()
-                .map(|it| convert::view(it.view()))
+                .map(|sink_view| convert::view(sink_view.view()))
                 .collect(),
         };
         state.set_views(sink_views);

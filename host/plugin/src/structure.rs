@@ -417,7 +417,9 @@ impl Reader<'_> {
     }
 
     fn check(&self) -> Result<(), Refusal> {
-        let (counted, makes, limits) = (&self.counted, &self.scope.makes, self.limits);
+        let counted = &self.counted;
+        let makes = &self.scope.makes;
+        let limits = self.limits;
         within("nesting", self.around.len() as u64, limits.nesting)?;
         within("modules", counted.modules, limits.modules)?;
         within("functions", counted.functions, limits.functions)?;

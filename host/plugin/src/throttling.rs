@@ -31,7 +31,8 @@ impl State {
 impl Throttling {
     /// Records a pause that begins now. Overlapping pauses count once.
     pub(crate) fn record_pause(&self, pause: Duration) {
-        let (now, mut state) = (Instant::now(), lock(&self.0));
+        let now = Instant::now();
+        let mut state = lock(&self.0);
         let added = pause.saturating_sub(state.remaining(now));
         state.total = state.total.saturating_add(added);
         state.resumes_at = state.resumes_at.max(now.checked_add(pause));
@@ -70,7 +71,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn progress_counts_only_while_the_sink_is_throttled() {
-        let (throttling, pause) = (Throttling::default(), Duration::from_secs(90));
+        let throttling = Throttling::default();
+        let pause = Duration::from_secs(90);
         throttling.record_progress();
         throttling.record_pause(pause);
         assert!(throttling.is_throttled());

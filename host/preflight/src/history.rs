@@ -68,7 +68,8 @@ fn short_retention(
 ) -> Finding {
     let Forecast { spec, config, .. } = *forecast;
     let recovery = forecast.after_expiry();
-    let (kept, mut needed) = (found.object.retention, config.commit_lag());
+    let kept = found.object.retention;
+    let mut needed = config.commit_lag();
     let mut message =
         format!("keeps {kept:?} of history, but retries can delay a commit by up to {needed:?}");
     if found.object.is_computed() {

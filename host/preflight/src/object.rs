@@ -79,7 +79,8 @@ pub fn view(
 /// or trusted to be unique. Returns a warning if none of these applies.
 #[doc(hidden)]
 pub fn check_key(spec: &SinkSpec, found: &ResolvedObject, key: &[String]) -> Finding {
-    let (name, columns) = (found.object.name(), key.join(", "));
+    let name = found.object.name();
+    let columns = key.join(", ");
     let ok = |how| Finding::ok("key-proof", &name, format!("({columns}) is {how}"));
     match spec.settings().key_check {
         _ if found.proves(key) => ok("proved unique by Materialize"),

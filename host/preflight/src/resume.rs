@@ -60,8 +60,13 @@ pub fn check_checkpoint(
         .iter()
         .zip(forecast.next_start(&found, views))
     {
-        let (object, name) = (&resolved.object, resolved.object.name());
-        resumes = resumes.filter(|_| matches!(predicted, Ok((_, Recovery::Resume, _))));
+        let object = &resolved.object;
+        let name = resolved.object.name();
+        resumes = if matches!(predicted, Ok((_, Recovery::Resume, _))) {
+            resumes
+        } else {
+            None
+        };
         findings.push(match (predicted, found.frontier) {
             (Err(error), _) => Finding::bad("resume", &name, Level::Error, error),
             (Ok((Cause::Nothing, ..)), None) => {
@@ -100,7 +105,8 @@ fn explain(
     recovery: Recovery,
     changes: &[Change],
 ) -> Finding {
-    let (name, effect) = (object.name(), recovery.effect_after(changes));
+    let name = object.name();
+    let effect = recovery.effect_after(changes);
     let bad = |level, text: &str| Finding::bad("resume", &name, level, text);
     let read = object.frontiers.map(|frontiers| frontiers.read);
     if recovery == Recovery::Resume {

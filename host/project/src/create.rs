@@ -115,7 +115,8 @@ mod tests {
         fs::create_dir_all(&folder).expect("a folder");
         let created = create(&folder, Language::Rust).expect("a project");
         assert_eq!(created.name, "my-sink");
-        let (first, last) = (&created.next[0], &created.next[1]);
+        let first = &created.next[0];
+        let last = &created.next[1];
         assert!(first.ends_with(r"/it'\''s/my-sink'"), "{first}");
         assert_eq!(last, "mz-wasm-sink test");
         let manifest = fs::read_to_string(folder.join("Cargo.toml")).expect("a manifest");

@@ -87,7 +87,9 @@ impl FromStr for Language {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let found = Self::ALL.into_iter().find(|it| it.name() == text);
+        let found = Self::ALL
+            .into_iter()
+            .find(|language| language.name() == text);
         found.ok_or_else(|| {
             format!(
                 "{text:?} is not one of {}",

@@ -81,7 +81,8 @@ pub(crate) fn read(path: &Path) -> io::Result<String> {
 
 pub(crate) fn parse_toml(text: &str) -> Result<toml::Table, String> {
     // The depth at each open bracket, and at the current token.
-    let (mut open, mut depth) = (Vec::new(), 0);
+    let mut open = Vec::new();
+    let mut depth = 0;
     for token in Source::new(text).lex() {
         match token.kind() {
             TokenKind::Dot => depth += 1,

@@ -36,7 +36,8 @@ impl StaleBuild {
     #[must_use]
     pub fn of(component: &Path) -> Option<Self> {
         let (project, language) = find_project(component)?;
-        let (built, now) = (modified(component)?, SystemTime::now());
+        let built = modified(component)?;
+        let now = SystemTime::now();
         // No build could catch up with a time in the future.
         let has_changed = |file: &Path| {
             is_source(language, file) && modified(file).is_some_and(|at| built < at && at <= now)
@@ -78,7 +79,8 @@ fn modified(file: &Path) -> Option<SystemTime> {
 
 fn find_file(directory: &Path, matches: &dyn Fn(&Path) -> bool, depth: usize) -> Option<PathBuf> {
     fs::read_dir(directory).ok()?.flatten().find_map(|entry| {
-        let (name, path) = (entry.file_name(), entry.path());
+        let name = entry.file_name();
+        let path = entry.path();
         let name = name.to_str()?;
         if name.starts_with('.') || SKIPPED.contains(&name) {
             None
@@ -101,8 +103,8 @@ fn is_source(language: Language, file: &Path) -> bool {
         Language::Go => (&["go"], &["go.mod"]),
         Language::Wit => (&["c", "h", "cc", "cpp", "zig"], &["build.sh"]),
     };
-    let extension = file.extension().and_then(|it| it.to_str());
-    extension.is_some_and(|it| it == "wit" || extensions.contains(&it))
+    let extension = file.extension().and_then(|extension| extension.to_str());
+    extension.is_some_and(|extension| extension == "wit" || extensions.contains(&extension))
         || manifests.iter().any(|name| file.ends_with(name))
 }
 

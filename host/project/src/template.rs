@@ -282,7 +282,12 @@ mod tests {
             let page = &page.expect("the page about the contract").text;
             assert!(page.contains("JavaScript (all of it):"), "{page}");
             assert!(!page.contains("]("), "{page}");
-            let count = |name| files.iter().filter(|it| it.path.ends_with(name)).count();
+            let count = |name| {
+                files
+                    .iter()
+                    .filter(|file| file.path.ends_with(name))
+                    .count()
+            };
             let (versions, with_redis) = if Form::Keyed.exists_in(language) {
                 (1, 1)
             } else {
@@ -331,10 +336,13 @@ mod tests {
         let names: Vec<_> = dependencies.expect("a table").keys().collect();
         for name in ["mz-sink-text", "serde_json", "wit-bindgen", "ryu"] {
             assert!(
-                names.iter().any(|it| *it == name),
+                names.iter().any(|crate_name| *crate_name == name),
                 "{name} is not in {names:?}"
             );
         }
-        assert!(!names.iter().any(|it| *it == "wasmtime"), "{names:?}");
+        assert!(
+            !names.iter().any(|crate_name| *crate_name == "wasmtime"),
+            "{names:?}"
+        );
     }
 }

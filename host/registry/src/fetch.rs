@@ -196,7 +196,8 @@ impl Fetching {
     }
 
     async fn component(&mut self, component: &Part) -> Result<PathBuf, FetchError> {
-        let (folder, part) = (self.folder.clone(), component.clone());
+        let folder = self.folder.clone();
+        let part = component.clone();
         let kept = blocking(move || folder.component(&part.digest, part.size)).await?;
         if let Some(kept) = kept {
             return Ok(kept);

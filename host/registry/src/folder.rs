@@ -150,7 +150,8 @@ impl Folder {
             let Some(found) = entry.metadata().ok().filter(Metadata::is_file) else {
                 continue;
             };
-            let (path, modified) = (entry.path(), found.modified()?);
+            let path = entry.path();
+            let modified = found.modified()?;
             if entry.file_name().to_string_lossy().starts_with(PARTIAL) {
                 if modified.elapsed().is_ok_and(|age| age > STALE) {
                     remove(&path)?;
@@ -251,7 +252,9 @@ mod tests {
             File::open(&path).unwrap().set_modified(then).unwrap();
             path
         };
-        let (old, new, used) = (write("old", 20), write("new", 10), write("used", 30));
+        let old = write("old", 20);
+        let new = write("new", 10);
+        let used = write("used", 30);
         folder.used(std::slice::from_ref(&used));
         assert_eq!(
             [&old, &new, &used].map(|path| path.exists()),

@@ -105,7 +105,8 @@ impl CountedReplay {
         let snapshot_at = found.annotations().snapshots.remove(&view.name);
         let replayed = found.annotations().replayed.remove(&view.name);
         let mut scratch = Chunk::new(index, view.columns.iter().map(|c| &c.ty));
-        let (mut counts, mut stays) = (HashMap::<_, Counts>::new(), BTreeMap::new());
+        let mut counts = HashMap::<_, Counts>::new();
+        let mut stays = BTreeMap::new();
         for (position, entry) in entries.iter().enumerate() {
             let time = entry.change.time;
             if time >= frontier {
@@ -172,7 +173,8 @@ impl CountedReplay {
     pub fn rewind(&mut self) {
         self.as_of = None;
         for counts in self.counts.values_mut() {
-            (counts.in_view, counts.was_deleted) = (0, false);
+            counts.in_view = 0;
+            counts.was_deleted = false;
         }
     }
 
@@ -209,7 +211,9 @@ impl CountedReplay {
             Decoded::Change(time) | Decoded::KeyViolation(time) => time,
         };
         let counts = self.counts.get_mut(&self.form.of_chunk(&self.scratch, 0));
-        if let Some(counts) = counts.filter(|_| time <= self.last) {
+        if let Some(counts) = counts
+            && time <= self.last
+        {
             let count = signed_count(&self.scratch, 0);
             counts.in_view = counts.in_view.saturating_add(count);
             counts.was_deleted |= count < 0
@@ -231,7 +235,8 @@ impl CountedReplay {
             let change = &self.entries[counts.entries[0]].change;
             (change.time, change.ordinal)
         });
-        let (mut rows, mut stands_for) = (self.scratch, BTreeMap::new());
+        let mut rows = self.scratch;
+        let mut stands_for = BTreeMap::new();
         let mut times = BTreeSet::new();
         for counts in all {
             let ids = counts.entries.iter().map(|at| self.entries[*at].id.clone());

@@ -44,7 +44,8 @@ pub struct EventForm {
 
 impl EventForm {
     pub(super) fn of(entry: &Entry, now: &View) -> Result<Self, Stays> {
-        let (shape, values) = (entry.shape(), entry.text.as_ref().ok_or(Stays::NoValues)?);
+        let shape = entry.shape();
+        let values = entry.text.as_ref().ok_or(Stays::NoValues)?;
         // Older dead letters store column names without types. Take the types from the current
         // view, which works as long as it still has all of those columns.
         let mut columns = shape.columns.unwrap_or_else(|| {

@@ -51,7 +51,10 @@ pub fn wrong_row(
 /// cannot change.
 pub(super) fn inexact_key(view: &View, entry: &Entry) -> Option<Vec<Option<String>>> {
     let is_put = entry.category == WRONG && entry.change.op == "put";
-    normal_key(view, key(view, entry).filter(|_| is_put)?)
+    if !is_put {
+        return None;
+    }
+    normal_key(view, key(view, entry)?)
 }
 
 /// Returns whether a dead letter holds a whole row, as opposed to a delete or a [`wrong_row`].

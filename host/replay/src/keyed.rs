@@ -76,7 +76,8 @@ impl ViewReplay {
         entries: Vec<Entry>,
     ) -> Result<Self, ReplayError> {
         let last = resume_as_of(frontier);
-        let (mut selected, mut inexact) = (BTreeMap::new(), BTreeMap::new());
+        let mut selected = BTreeMap::new();
+        let mut inexact = BTreeMap::new();
         for (at, entry) in entries.iter().enumerate() {
             inexact.extend(kept::inexact_key(view, entry).map(|key| (key, at)));
             let time = entry.change.time;
@@ -147,7 +148,8 @@ impl ViewReplay {
                     return Err(StreamError::WrongStart { expected, found }.into());
                 }
                 Decoded::Progress(time) => {
-                    (self.started, self.progress) = (true, time);
+                    self.started = true;
+                    self.progress = time;
                     return Ok(());
                 }
                 Decoded::Change(time) => (time, false),
@@ -161,7 +163,11 @@ impl ViewReplay {
         let key = keys::correlation_key(&self.sink_id, &self.view, &self.rows, at);
         self.resolve_aliases(&key, at);
         self.resolve_inexact(&key, at);
-        let Some(refused_last) = self.selected.get(&key).filter(|_| time <= self.last) else {
+        if time > self.last {
+            self.rows.pop();
+            return Ok(());
+        }
+        let Some(refused_last) = self.selected.get(&key) else {
             self.rows.pop();
             return Ok(());
         };
@@ -198,7 +204,8 @@ impl ViewReplay {
         {
             let mut entry = self.entries[at].clone();
             self.missing.remove(&entry.key);
-            (entry.id, entry.key) = (key.into(), key.into());
+            entry.id = key.into();
+            entry.key = key.into();
             self.entries.push(entry);
             self.selected.insert(key.into(), false);
         }
@@ -288,7 +295,8 @@ impl ViewReplay {
                 continue;
             };
             let at = self.rows.rows();
-            let (rows, view) = (&mut self.rows, &self.view);
+            let rows = &mut self.rows;
+            let view = &self.view;
             let pushed = match &entry.text {
                 Some(text) => kept::push(rows, view, self.envelope, text, self.last, "delete"),
                 None => Err(Stays::NoValues),

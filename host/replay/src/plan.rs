@@ -28,7 +28,8 @@ pub fn plan<E: From<ReplayError> + From<SessionError>>(
 ) -> Result<(Vec<Replayed>, Vec<ViewRead>), E> {
     let frontier = committed.frontier()?;
     let sends_events = options.sends_events(config);
-    let (mut replayed, mut reads) = (Vec::new(), Vec::new());
+    let mut replayed = Vec::new();
+    let mut reads = Vec::new();
     for (index, mut entries) in by_view(committed.views, config, entries)? {
         let view = &committed.views[index];
         if config.envelope == Envelope::Upsert && !sends_events {

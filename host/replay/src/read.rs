@@ -183,7 +183,8 @@ impl ViewRead {
         if let Stage::Counted(replay) = std::mem::take(&mut self.stage) {
             return self.count_page(replay, page);
         }
-        let (index, entries) = (self.index as u32, std::mem::take(&mut self.entries));
+        let index = self.index as u32;
+        let entries = std::mem::take(&mut self.entries);
         let first = page.as_ref().map(|(rows, _)| rows.as_str());
         let mut replay = CountedReplay::new(&self.checkpoint, index, &self.view, first, entries)?;
         replay.keeps_deleted_rows = self.options.keeps_deleted_rows;
@@ -235,7 +236,8 @@ impl ViewRead {
                 replay
             }
             Stage::History(replay) | Stage::Counted(replay) => {
-                let page = self.first_page.take().filter(|_| replay.reads_target());
+                let page = self.first_page.take();
+                let page = if replay.reads_target() { page } else { None };
                 return self.count_page(replay, page);
             }
         };
@@ -273,7 +275,8 @@ impl ViewRead {
     /// Returns the frontier up to which a prefetch must be read after the sink was `claimed`, or `None`
     /// if its rows are of no use.
     pub fn prefetch_end(&self, claimed: Committed<'_>) -> Option<Frontier> {
-        let (checkpoint, found) = (claimed.checkpoint, &claimed.objects[self.index]);
+        let checkpoint = claimed.checkpoint;
+        let found = &claimed.objects[self.index];
         let is_usable = claimed.views[self.index] == self.view
             && found.object.id == self.found.object.id
             && found.environment == self.found.environment
@@ -321,7 +324,8 @@ impl ViewRead {
     }
 
     fn keyed_replay(&self, entries: Vec<Entry>) -> Result<ViewReplay, ReplayError> {
-        let (sink_id, envelope) = (&self.config.sink_id, self.config.envelope);
+        let sink_id = &self.config.sink_id;
+        let envelope = self.config.envelope;
         let index = self.index as u32;
         let mut replay =
             ViewReplay::new(sink_id, index, &self.view, envelope, self.upper(), entries)?;

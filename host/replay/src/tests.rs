@@ -99,7 +99,8 @@ fn a_key_in_its_other_spelling_is_found_and_not_deleted() {
     let [k, v] = [0, 1].map(|at| view.columns[at].name.as_str());
     let names = ["mz_timestamp", "mz_progressed", "mz_state", k, v].map(String::from);
     let decoder = Decoder::new(&view, Envelope::Upsert, &names).unwrap();
-    let (old, new) = ("2 months", "2 mons");
+    let old = "2 months";
+    let new = "2 mons";
     for (kept, printed, state, expected) in [
         (old, new, "upsert", &[(Op::Put, new)][..]),
         (new, old, "upsert", &[(Op::Put, old)]),
@@ -383,7 +384,8 @@ fn a_replay_takes_an_epoch_and_leaves_the_frontier() {
     let stored = found.encode().unwrap();
     let writes = Writes::new(&stored, &found, "new", 1).unwrap();
     let read = |text: &str| serde_json::from_str::<Checkpoint>(text).unwrap();
-    let (claim, next) = (read(&writes.claim), read(&writes.next));
+    let claim = read(&writes.claim);
+    let next = read(&writes.next);
     assert_eq!(
         (claim.epoch, claim.frontier, claim.generation),
         (5, Some(100), 2)
@@ -471,7 +473,8 @@ fn a_target_that_counts_rows_ends_with_the_counts_of_the_view() {
 #[test]
 fn without_read_back_a_row_is_written_only_if_its_count_is_known() {
     use rows::difference;
-    let (view, decoder) = (view(TYPES), decoder_for(TYPES, Envelope::Diff));
+    let view = view(TYPES);
+    let decoder = decoder_for(TYPES, Envelope::Diff);
     let changes = |changes: &[(u64, i64)]| -> Vec<_> {
         let row = |&(time, diff): &(u64, i64)| difference(time, diff, 1, "v");
         changes.iter().map(row).collect()

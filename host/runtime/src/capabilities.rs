@@ -38,7 +38,8 @@ pub fn configure(config: &Config) -> Result<Capabilities, Failure> {
 /// Spawns a task that warns about server settings that can lose a sink's data. Dropping the returned
 /// set cancels the task.
 pub(crate) fn log_warnings(config: &Config) -> JoinSet<()> {
-    let (mut task, config) = (JoinSet::new(), config.clone());
+    let mut task = JoinSet::new();
+    let config = config.clone();
     task.spawn(async move {
         for warning in mz_sink_redis::eviction_warnings(&config).await {
             tracing::warn!(sink_id = %config.sink_id, "{}", one_line(&warning));

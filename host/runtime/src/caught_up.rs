@@ -20,14 +20,16 @@ const MAX_LAG_MS: u64 = 5_000;
 /// Spawns a task that logs "caught up" once `progress` shows it. Dropping the returned set cancels
 /// the task.
 pub(crate) fn announce(sink_id: String, progress: Arc<Progress>) -> JoinSet<()> {
-    let (started, rows_before) = (now_ms(), progress.snapshot().rows_committed);
+    let started = now_ms();
+    let rows_before = progress.snapshot().rows_committed;
     let mut task = JoinSet::new();
     task.spawn(async move {
         let mut interval = MIN_INTERVAL;
         loop {
             tokio::time::sleep(interval).await;
             interval = (interval + MIN_INTERVAL).min(MAX_INTERVAL);
-            let (now, frontier) = (progress.snapshot(), progress.current_frontier());
+            let now = progress.snapshot();
+            let frontier = progress.current_frontier();
             let is_current =
                 now.seen.unwritten.is_none() || now_ms().saturating_sub(frontier) <= MAX_LAG_MS;
             if now.seen.activity.delivers()

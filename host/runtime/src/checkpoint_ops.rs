@@ -33,7 +33,8 @@ pub async fn request_snapshot(
     // If nothing is committed yet, a snapshot is already pending, so succeed without writing. This
     // case must not fail, because error messages recommend requesting a snapshot even if the first
     // snapshot has failed.
-    let (is_pending, is_first) = (AtomicBool::new(false), AtomicBool::new(false));
+    let is_pending = AtomicBool::new(false);
+    let is_first = AtomicBool::new(false);
     let asked = update(deployment, |stored, configured| {
         let mut found = parse(deployment, stored)?;
         let ends_sharing = views.is_empty() && other_rows::accept_replace(&mut found, &policy);
@@ -156,7 +157,8 @@ async fn update_with(
     accepts_environment: bool,
     decide: impl Fn(Option<&str>, Vec<ViewIdentity>) -> Result<Checkpoint, SteerError>,
 ) -> Result<Checkpoint, Failure> {
-    let (mut source, mut sink) = (deployment.source(), deployment.sink()?);
+    let mut source = deployment.source();
+    let mut sink = deployment.sink()?;
     let session = deployment.session();
     let steered = steer(
         &mut source,
@@ -255,7 +257,8 @@ pub async fn history_left(
     standing: &mz_sink_driver::Standing,
     committed: u64,
 ) -> Result<Option<i128>, SessionError> {
-    let (mut source, session) = (deployment.source(), deployment.session());
+    let mut source = deployment.source();
+    let session = deployment.session();
     let cluster = look_up::connect(&mut source, session.cluster.as_deref()).await?;
     let objects = look_up::look_up_all(&mut source, &session.object_names()?, &cluster).await?;
     source.disconnect().await;

@@ -94,9 +94,10 @@ pub fn attach<S>(
 pub(crate) fn open(config: &Config, place: &CheckpointStore) -> Result<Checkpoints, Failure> {
     let wrong = |text: String| Failure::from(config.wrong("checkpoint.store", text));
     if let Some(table) = place.materialize_table() {
-        let (sink_id, cluster) = (config.sink_id.clone(), config.materialize.cluster.clone());
+        let sink_id = config.sink_id.clone();
+        let cluster = config.materialize.cluster.clone();
         let config = config.clone();
-        let connect = Arc::new(move || connect_options(&config).map_err(|it| it.to_string()));
+        let connect = Arc::new(move || connect_options(&config).map_err(|error| error.to_string()));
         let store = PostgresCheckpoint::in_materialize(sink_id, &table, cluster, connect);
         return Ok(Checkpoints::Postgres(Box::new(store)));
     }

@@ -153,7 +153,8 @@ pub async fn replay_into(
         is_rehearsal: is_dry_run,
         ..ReplayOptions::default()
     };
-    let (count, mut delivered) = (chosen.len(), Vec::new());
+    let count = chosen.len();
+    let mut delivered = Vec::new();
     let hooks = RepairHooks {
         delivered: Some(&mut delivered),
         ..RepairHooks::default()
@@ -170,7 +171,8 @@ pub async fn replay_into(
         Ok(replayed) => Ok(report(&replayed, done.len(), is_dry_run)),
         Err(failure) if done.is_empty() => Err(failure),
         Err(failure) => {
-            let (done, left) = (counted(done.len()), count - done.len());
+            let left = count - done.len();
+            let done = counted(done.len());
             let progress = format!("{done} replayed, and {left} left for the next replay: ");
             Err(failure.map_message(|message| message.after(&progress)))
         }
@@ -185,8 +187,10 @@ pub(crate) async fn rewrite(
     hooks: RepairHooks<'_, Materialize>,
 ) -> Result<Vec<Replayed>, Failure> {
     options.prepares_rows = deployment.prepares_repairs();
-    let (source, sink) = (&mut deployment.source(), &mut deployment.sink()?);
-    let (session, seed) = (deployment.session(), random_seed());
+    let source = &mut deployment.source();
+    let sink = &mut deployment.sink()?;
+    let session = deployment.session();
+    let seed = random_seed();
     let replayed = mz_sink_driver::rewrite(source, sink, &session, seed, entries, options, hooks);
     replayed.await.map_err(replay_failure)
 }

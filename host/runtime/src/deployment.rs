@@ -187,7 +187,8 @@ impl Deployment {
     /// Reads the text of the sink's checkpoint, if it has one. Internal.
     #[doc(hidden)]
     pub async fn stored_checkpoint(&self) -> Result<Option<String>, Failure> {
-        let (mut source, mut sink) = (self.source(), self.sink()?);
+        let mut source = self.source();
+        let mut sink = self.sink()?;
         let standing = mz_sink_driver::standing(&mut source, &mut sink, &self.session()).await;
         let standing = standing.map_err(|error| Failure::of_session(&error))?;
         Ok(standing.stored)
@@ -293,7 +294,8 @@ impl Deployment {
 
     /// Builds the configuration of the protocol core.
     pub fn session(&self) -> SessionConfig {
-        let (config, inspection) = (&self.config, &self.inspection);
+        let config = &self.config;
+        let inspection = &self.inspection;
         let has_maintenance = self.component.has_maintenance();
         let envelope = previous_rows::envelope(config, inspection);
         // Decide whether to tell the sink its key. A sink that asks for the upsert envelope assumes one

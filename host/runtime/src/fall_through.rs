@@ -45,7 +45,8 @@ pub(crate) async fn wait(deployment: &Deployment, full_name: &str) {
 /// Returns whether the object exists, or `None` if the lookup fails.
 async fn exists(deployment: &Deployment, full_name: &str) -> Option<bool> {
     let quoted = Vec::from_iter(full_name.splitn(3, '.').map(identifier)).join(".");
-    let (name, mut source) = (ObjectName::parse(&quoted).ok()?, deployment.source());
+    let name = ObjectName::parse(&quoted).ok()?;
+    let mut source = deployment.source();
     let cluster = deployment.config.materialize.cluster.as_deref();
     let cluster = look_up::connect(&mut source, cluster).await.ok()?;
     let found = look_up::look_up_all(&mut source, &[name], &cluster).await;

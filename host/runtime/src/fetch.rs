@@ -108,7 +108,8 @@ fn options(image: &Image, config: Option<&Config>) -> Result<Options, Failure> {
     let addresses = AddressRules::parse(&field, &registry.private, &config.grants.nat64);
     let public_key = registry.public_key.as_deref().map(key).transpose();
     let login = registry.username.clone().map(|username| {
-        let (config, registry) = (config.clone(), registry.clone());
+        let config = config.clone();
+        let registry = registry.clone();
         let password = move || {
             config
                 .registry_password(&registry)

@@ -25,7 +25,8 @@ const PLACEHOLDER: &str = "c3RhbmQtaW4gZm9yIGEgc2VjcmV0IG9mIHNpbmtz";
 /// the target, and otherwise as a warning. An import without a grant gets the level `doubt`, unless
 /// the schema lists it in `mz:optional-capabilities`.
 pub(crate) fn check(deployment: &Deployment, doubt: Level) -> Vec<Finding> {
-    let (config, inspection) = (&deployment.config, &deployment.inspection);
+    let config = &deployment.config;
+    let inspection = &deployment.inspection;
     let required = requirements::imports(&inspection.config_schema, &inspection.imports);
     let required = CAPABILITIES.check_grants(config, &required);
     let mut found = CAPABILITIES.check_grants(config, &inspection.imports);
@@ -57,7 +58,9 @@ pub(crate) fn targets(deployment: &Deployment) -> Vec<(Option<String>, Level)> {
 /// Builds a client that judges requests like the sink's own, without reading secrets or certificates.
 fn offline_client(mut config: Config) -> Result<HttpClient, SetupError> {
     for source in config.secret_sources.values_mut() {
-        (source.env, source.file, source.command) = (Some(String::new()), None, None);
+        source.env = Some(String::new());
+        source.file = None;
+        source.command = None;
     }
     config.grants.tls.clear();
     HttpClient::configure(&config.with_placeholder_secrets(PLACEHOLDER))
@@ -95,7 +98,8 @@ fn missing_connection<C: Capability>(config: &Config, name: &str) -> Option<Stri
 
 fn http_denial(config: &Config, client: &HttpClient, access: &HttpAccess) -> Option<String> {
     let url = parse_url(&access.url).ok()?;
-    let (mut urls, mut headers) = (vec![url.clone()], access.headers.clone());
+    let mut urls = vec![url.clone()];
+    let mut headers = access.headers.clone();
     if access.is_prefix {
         let grants = config.grants.http.iter();
         let grants = grants.filter_map(|grant| parse_url(&grant.url).ok());

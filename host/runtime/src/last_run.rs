@@ -90,7 +90,8 @@ fn path_of(config: &Config) -> PathBuf {
 }
 
 fn places_of(config: &Config) -> Hex<8> {
-    let (checkpoint, server) = (address::of_checkpoint(config), address::of_server(config));
+    let checkpoint = address::of_checkpoint(config);
+    let server = address::of_server(config);
     address::digest(&format!("{checkpoint} {server}"))
 }
 

@@ -113,7 +113,8 @@ pub fn engine(config: Option<&Config>, shared: Option<&Engine>) -> Result<Engine
     let limits = config.map(|config| config.limits.component.clone());
     let limits = limits.unwrap_or_default();
     let is_own_dir = component.cache_dir.is_some();
-    let (compiler, limits) = (compiler(&limits)?, component_limits(&limits));
+    let compiler = compiler(&limits)?;
+    let limits = component_limits(&limits);
     let engine = match shared {
         Some(engine) => Ok(engine.with_limits(compiler, limits)),
         None => new_engine(EngineOptions {

@@ -104,7 +104,8 @@ impl OnceGuard {
     }
 
     fn start(path: PathBuf, file: File) -> io::Result<Self> {
-        let (file, (workers, inbox)) = (Arc::new(file), mpsc::channel());
+        let file = Arc::new(file);
+        let (workers, inbox) = mpsc::channel();
         let heartbeat_file = file.clone();
         // The heartbeat needs a dedicated thread, because compiling a component blocks the
         // runtime's threads.
@@ -140,8 +141,10 @@ fn is_at(file: &File, path: &Path) -> bool {
 }
 
 fn write_heartbeats(file: &File, workers: &mpsc::Receiver<Counters>) {
-    let (mut worker, mut counter) = (None::<Counters>, random_seed());
-    let (mut done, mut since) = ([0; 4], std::time::Instant::now());
+    let mut worker = None::<Counters>;
+    let mut counter = random_seed();
+    let mut done = [0; 4];
+    let mut since = std::time::Instant::now();
     loop {
         let mut limit = QUIET_LIMIT;
         if let Some((progress, usage)) = &worker {

@@ -54,7 +54,9 @@ pub fn findings(deployment: &Deployment, ungranted: Level) -> Vec<Finding> {
 /// Returns the warnings among `findings`, or the first error.
 #[allow(clippy::disallowed_methods, reason = "released `Finding`")]
 pub fn verdict(findings: Vec<Finding>) -> Result<Vec<Message>, Failure> {
-    let problems = findings.into_iter().filter(|it| it.level >= Level::Warning);
+    let problems = findings
+        .into_iter()
+        .filter(|finding| finding.level >= Level::Warning);
     let judged = problems.map(|finding| {
         let remedy = finding.remedy.map(|remedy| format!("; {remedy}"));
         let message = Message::parse(&(finding.message + &remedy.unwrap_or_default()));

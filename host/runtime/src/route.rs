@@ -162,7 +162,9 @@ pub(crate) fn schema_warnings(config: &Config, component: &str) -> Vec<Message> 
     }
     let set = |setting: &str, value: &str| assign(setting, &json!(value).to_string());
     for (view, table) in tables(config) {
-        if let Some((schema, name)) = table.rsplit_once('.').filter(|_| table != view) {
+        if let Some((schema, name)) = table.rsplit_once('.')
+            && table != view
+        {
             let key = if is_plain(&view) {
                 view
             } else {

@@ -209,7 +209,8 @@ fn stopped_sources(
     let explained: Vec<_> = named.map(|(_, _, status, _)| status.clone()).collect();
     stopped.sort();
     let error = stopped.iter().find_map(|(_, name, status, error)| {
-        let (name, error) = (name.clone()?, (*error)?);
+        let name = name.clone()?;
+        let error = (*error)?;
         let status = Some(status.clone());
         Some(TargetResponse::new(name, status, error.as_bytes()))
     });
@@ -247,13 +248,15 @@ impl Watcher {
 
     async fn run(mut self) {
         let mut position = self.position();
-        let (mut due, mut interval) = (Instant::now() + FIRST_CHECK, MIN_INTERVAL);
+        let mut due = Instant::now() + FIRST_CHECK;
+        let mut interval = MIN_INTERVAL;
         let mut clock_due = due;
         loop {
             sleep(POLL_INTERVAL).await;
             let previous = std::mem::replace(&mut position, self.position());
             if position != previous {
-                (due, interval) = (Instant::now() + FIRST_CHECK, MIN_INTERVAL);
+                due = Instant::now() + FIRST_CHECK;
+                interval = MIN_INTERVAL;
                 // Clear the staleness report only if the read frontier has advanced. A changed
                 // position is not enough, because a reconnect resets the read frontier to 0.
                 if previous.0 != 0 && position.0 > previous.0 {

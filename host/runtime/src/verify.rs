@@ -167,7 +167,8 @@ fn compare_views<'a>(
                     .unwrap_or_default()
             },
         };
-        let (mut source, mut side) = (deployment.source(), deployment.source());
+        let mut source = deployment.source();
+        let mut side = deployment.source();
         let mut sink = SpawnedReadBack::new(deployment.sink()?, pacer);
         let session = deployment.session();
         let verified = mz_sink_driver::verify(

@@ -199,7 +199,8 @@ mod tests {
         let semaphore = FairSemaphore::new(1);
         let [one, two] = [(); 2].map(|()| semaphore.share(Quota::default()));
         let held = one.wait(1).await;
-        let (given_up, mut next) = (two.wait(1), two.wait(1));
+        let given_up = two.wait(1);
+        let mut next = two.wait(1);
         let is_ready = |wait: &mut Acquire| {
             let mut context = Context::from_waker(Waker::noop());
             Pin::new(wait).poll(&mut context).is_ready()

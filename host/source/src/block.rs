@@ -74,7 +74,8 @@ impl RowBlock {
 
     pub(crate) fn push_row(&mut self, row: &SimpleQueryRow) -> Result<(), Error> {
         for index in 0..row.len() {
-            let (value, start) = (row.try_get(index)?, self.data.len());
+            let value = row.try_get(index)?;
+            let start = self.data.len();
             self.data
                 .extend_from_slice(value.unwrap_or_default().as_bytes());
             self.spans
@@ -100,7 +101,9 @@ impl RowBlock {
 
     /// Adds the spans of the messages that fit, as if those followed `data`, and returns their length.
     fn push_spans(&mut self, messages: &[u8]) -> Option<usize> {
-        let (width, start, first) = (self.names.len(), self.data.len(), self.spans.len());
+        let width = self.names.len();
+        let start = self.data.len();
+        let first = self.spans.len();
         let mut taken = 0;
         while start + taken < FULL_BYTES
             && self.spans.len() < FULL_ROWS * width.max(1)
@@ -203,7 +206,8 @@ mod tests {
     #[test]
     fn a_wrong_length_or_number_of_values_is_refused() {
         for at in [4, 6, 14] {
-            let (mut block, mut message) = (block(), ROW.to_vec());
+            let mut block = block();
+            let mut message = ROW.to_vec();
             message[at] = 3;
             assert_eq!(block.take_messages(&mut [ROW, &message].concat(), 0), None);
             assert!(block.is_empty());

@@ -58,7 +58,10 @@ impl Fetch {
                     block.clear(self.names.insert(Arc::new(names.collect())).clone());
                 }
                 Some(Ok(SimpleQueryMessage::Row(row))) => {
-                    self.ended = block.push_row(&row).err().map(|it| Err(lost.explain(&it)));
+                    self.ended = block
+                        .push_row(&row)
+                        .err()
+                        .map(|error| Err(lost.explain(&error)));
                 }
                 Some(Ok(_)) => {}
             }

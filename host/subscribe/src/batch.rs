@@ -40,7 +40,11 @@ pub(crate) struct Schema {
 
 impl Schema {
     pub(crate) fn new(view: &View) -> Self {
-        let types: Vec<_> = view.columns.iter().map(|it| it.ty.value_type()).collect();
+        let types: Vec<_> = view
+            .columns
+            .iter()
+            .map(|column| column.ty.value_type())
+            .collect();
         let mut json_keys = view.key.clone();
         json_keys.retain(|at| match &types[*at] {
             Type::Json => view.columns[*at].nullable,
@@ -71,8 +75,14 @@ impl Batch {
 
     /// The views to clear because a snapshot of them begins, even an empty one. Only a first part has any.
     pub fn replace(&self) -> impl Iterator<Item = &str> {
-        let views = self.info.snapshot_of.iter().filter(|_| self.is_first);
-        views.map(|view| self.schemas[*view as usize].view.name.as_str())
+        let views: &[u32] = if self.is_first {
+            &self.info.snapshot_of
+        } else {
+            &[]
+        };
+        views
+            .iter()
+            .map(|view| self.schemas[*view as usize].view.name.as_str())
     }
 
     /// The changes, view by view in timestamp order. Within a timestamp, retractions come first, also
@@ -177,7 +187,8 @@ impl<'a> Change<'a> {
             );
         }
         if has_null {
-            let (view, name) = (self.view(), &self.schema.view.columns[column].name);
+            let view = self.view();
+            let name = &self.schema.view.columns[column].name;
             let message = format!(
                 "the key column {name:?} of {view:?} contains a JSON null, which looks like SQL NULL; \
                  cast the column to text, or remove the key"

@@ -17,7 +17,11 @@ pub fn write_rows(batch: &Batch, out: &mut Vec<u8>) {
             json!(time)
         }
     };
-    let views: Vec<_> = batch.schemas.iter().map(|it| &it.view.name).collect();
+    let views: Vec<_> = batch
+        .schemas
+        .iter()
+        .map(|schema| &schema.view.name)
+        .collect();
     let head = json!({
         "format": 1,
         "lower": batch.info.committed.map(exact),
@@ -30,7 +34,8 @@ pub fn write_rows(batch: &Batch, out: &mut Vec<u8>) {
         "token": batch.token,
     });
     open_object(&head, "rows", out);
-    let (mut position, mut rows) = (batch.offset, Vec::new());
+    let mut position = batch.offset;
+    let mut rows = Vec::new();
     write_array(&batch.chunks, out, |chunk, out| {
         let view = &batch.schemas[chunk.view as usize].view;
         rows.clear();

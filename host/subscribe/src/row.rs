@@ -99,7 +99,7 @@ impl<'de> MapAccess<'de> for Row<'de> {
     fn next_key_seed<K: DeserializeSeed<'de>>(&mut self, seed: K) -> Result<Option<K::Value>> {
         let column = self.view.columns.get(self.column);
         column
-            .map(|it| seed.deserialize(BorrowedStrDeserializer::new(&it.name)))
+            .map(|column| seed.deserialize(BorrowedStrDeserializer::new(&column.name)))
             .transpose()
     }
 

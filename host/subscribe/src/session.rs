@@ -41,7 +41,8 @@ pub(crate) async fn run(
     consumer: mpsc::Sender<Batch>,
 ) -> Result<(), Error> {
     let checkpoint = watch::Sender::new(checkpoint);
-    let (mut prior, mut failures) = (None, 0_u32);
+    let mut prior = None;
+    let mut failures = 0_u32;
     loop {
         let sink = ChannelSink::new(checkpoint.clone(), consumer.clone());
         match run_session(&request, source.unconnected(), sink, prior).await {
@@ -127,7 +128,8 @@ async fn run_session(
     sink: ChannelSink,
     prior: Option<PriorRun>,
 ) -> Result<(), SessionError> {
-    let (spec, config) = (spec(request), &request.config);
+    let spec = spec(request);
+    let config = &request.config;
     let spill = SpillFiles::open(request.spill_dir.clone());
     let spill = spill.map_err(|error| SessionError::Spill(error.to_string()))?;
     let (report, mut view_errors) = mpsc::unbounded_channel();

@@ -45,10 +45,10 @@ impl ChannelSink {
 
     /// Whether the consumer has all views at this checkpoint, with no snapshot due or interrupted.
     fn is_complete(&self, checkpoint: &str) -> bool {
-        Checkpoint::parse(checkpoint, token::SINK_ID).is_ok_and(|it| {
-            it.frontier.is_some()
-                && it.views.len() == self.schemas.len()
-                && !it.views.iter().any(|view| view.needs_snapshot)
+        Checkpoint::parse(checkpoint, token::SINK_ID).is_ok_and(|checkpoint| {
+            checkpoint.frontier.is_some()
+                && checkpoint.views.len() == self.schemas.len()
+                && !checkpoint.views.iter().any(|view| view.needs_snapshot)
         })
     }
 }
@@ -154,7 +154,8 @@ impl Parts<'_> {
         rows: &mut dyn BatchRows,
         runs: Vec<Range<u64>>,
     ) -> Result<(), PullError> {
-        let (mut first, mut chunk) = (0, Arc::new(Chunk::new(0, [])));
+        let mut first = 0;
+        let mut chunk = Arc::new(Chunk::new(0, []));
         for run in runs {
             for op in [Op::Delete, Op::Put] {
                 let mut position = run.start;
@@ -193,7 +194,11 @@ impl Parts<'_> {
 
     async fn flush(&mut self) {
         let part = self.pending.clone();
-        let sent = self.pending.chunks.drain(..).map(|it| it.rows() as u64);
+        let sent = self
+            .pending
+            .chunks
+            .drain(..)
+            .map(|chunk| chunk.rows() as u64);
         self.pending.offset += sent.sum::<u64>();
         self.pending.is_first = false;
         self.bytes = 0;

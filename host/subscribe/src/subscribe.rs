@@ -188,7 +188,7 @@ impl Subscribe {
         let checkpoint = self
             .token
             .as_ref()
-            .map(|it| token::decode(it, &names))
+            .map(|token| token::decode(token, &names))
             .transpose()?;
         let runtime = tokio::runtime::Handle::try_current();
         let runtime = runtime.map_err(|error| Error::new(Kind::Arguments, error))?;

@@ -49,7 +49,8 @@ fn verify(payload: &str) -> Option<String> {
     let bytes = URL_SAFE_NO_PAD.decode(payload).ok()?;
     let (checkpoint, checksum) = bytes.split_last_chunk()?;
     let is_intact = xxh3_64(checkpoint) == u64::from_be_bytes(*checksum);
-    String::from_utf8(checkpoint.into())
-        .ok()
-        .filter(|_| is_intact)
+    if !is_intact {
+        return None;
+    }
+    String::from_utf8(checkpoint.into()).ok()
 }

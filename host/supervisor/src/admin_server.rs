@@ -39,7 +39,8 @@ impl AdminServer {
         deployments: Arc<SinkOperations>,
         log: RecentLog,
     ) -> Result<Self, Failure> {
-        let (access, tokens) = (Access::default(), admin::tokens(settings)?);
+        let access = Access::default();
+        let tokens = admin::tokens(settings)?;
         access.set(tokens.clone());
         Ok(Self {
             _listening: admin::listen(settings, access.clone(), log, &deployments).await?,

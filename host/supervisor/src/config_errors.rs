@@ -83,7 +83,8 @@ mod tests {
 
     #[test]
     fn each_is_told_once_and_a_flood_ends() {
-        let (mut error_log, now) = (ErrorLog::default(), Instant::now());
+        let mut error_log = ErrorLog::default();
+        let now = Instant::now();
         assert_eq!(error_log.new_lines(errors("a", 0..2), now).len(), 2);
         assert!(error_log.new_lines(errors("a", 0..2), now).is_empty());
         // They were corrected and made again.

@@ -51,7 +51,8 @@ impl fmt::Display for DirectorySource {
 
 impl DesiredStateSource for DirectorySource {
     async fn read(&mut self, running: Option<&Serve>) -> Result<Listing, Failure> {
-        let (path, running) = (self.path.clone(), running.cloned());
+        let path = self.path.clone();
+        let running = running.cloned();
         // A network file system may block the thread.
         let listing = tokio::task::spawn_blocking(move || read_directory(&path, running.as_ref()))
             .await

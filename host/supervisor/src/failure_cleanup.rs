@@ -93,7 +93,8 @@ mod tests {
             tenant: tenant.into(),
             sink: sink.into(),
         };
-        let (old, new) = (name("acme", "orders"), name("acme", "Orders"));
+        let old = name("acme", "orders");
+        let new = name("acme", "Orders");
         let unrelated = name("other", "Orders");
         for name in [&old, &unrelated] {
             std::fs::create_dir_all(folder_of(state.path(), name)).unwrap();

@@ -90,7 +90,9 @@ impl Launcher {
             worker.set_sessions(sessions);
             let mut findings = preparation::findings(worker.deployment(), Level::Warning);
             // The worker has accepted the rest of its configuration, and logs its warnings.
-            findings.retain(|it| it.check == "sessions" || is_new && it.check == "grants");
+            findings.retain(|finding| {
+                finding.check == "sessions" || is_new && finding.check == "grants"
+            });
             Ok((Box::new(worker), preparation::verdict(findings)?))
         })
         .await

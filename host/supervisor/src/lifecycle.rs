@@ -276,7 +276,8 @@ impl SinkSupervisor {
         let first = progress.snapshot();
         let has_committed = || progress.snapshot().batches > first.batches;
         let settings = admin::settings(sink.settings());
-        let (record, name) = (&self.launcher.record, &self.launcher.name);
+        let record = &self.launcher.record;
+        let name = &self.launcher.name;
         record.set_target(worker.route().target);
         record.works(admin::sink_info(&worker, settings), worker.usage());
         record.rollout_started(sink.content);
@@ -392,7 +393,8 @@ impl SinkSupervisor {
         loaded: &LoadedComponent,
         new: &TenantSink,
     ) -> Option<Box<Version>> {
-        let (name, serve) = (&self.launcher.name, &self.launcher.resources.serve);
+        let name = &self.launcher.name;
+        let serve = &self.launcher.resources.serve;
         let mut sink = present.with_grants_of(new, name, serve, env).ok()?;
         // Invert the digest, because this version must never match the one in the files.
         sink.content = !sink.content;
@@ -420,7 +422,9 @@ impl SinkSupervisor {
     }
 
     fn report(&self, failure: &Failure, what: &str) {
-        let (record, code, message) = (&self.launcher.record, failure.code(), failure.message());
+        let record = &self.launcher.record;
+        let code = failure.code();
+        let message = failure.message();
         record.progress.mention_message(code, message.clone());
         let message = message
             .with_settings_for(&record.audience())

@@ -122,7 +122,12 @@ pub fn find(
         return Err(Failure::usage("config", text)
             .advise("name one of the running sinks, which `sinks` lists, or pass --config"));
     }
-    match argument.and_then(as_name).filter(|_| config.is_none()) {
+    let name = if config.is_none() {
+        argument.and_then(as_name)
+    } else {
+        None
+    };
+    match name {
         Some(name) if Builtin::named(name).is_none() => by_name(name, None),
         Some(name) if !Path::new(CONFIG_FILE).exists() && !candidates(name).is_empty() => {
             by_name(name, None)
@@ -179,7 +184,10 @@ pub fn by_name(name: &str, directory: Option<&Path>) -> Result<LocatedSink, Fail
     };
     let shown = mz_sink_message::names::quoted_if_bare(name);
     if found.len() > 1 {
-        let files: Vec<_> = found.iter().map(|it| it.file.to_string_lossy()).collect();
+        let files: Vec<_> = found
+            .iter()
+            .map(|candidate| candidate.file.to_string_lossy())
+            .collect();
         let text = format!("several sinks are named {shown} ({})", files.join(", "));
         return Err(Failure::usage("arguments", text)
             .advise("use TENANT/NAME, or pass --config or --config-dir"));
@@ -251,13 +259,19 @@ fn candidates(name: &str) -> Vec<Candidate> {
     {
         let local = Candidate::new(CONFIG_FILE.into(), Ok(local));
         // A process that runs this file may have changed it with flags.
-        if found.iter().all(|it| it.file != local.file) {
+        if found.iter().all(|candidate| candidate.file != local.file) {
             found.push(local);
         }
     }
     found.sort_by(|a, b| a.file.cmp(&b.file));
     // Derived configurations have no file that could tell them apart.
-    let derived = |it: &Candidate| it.sink.as_ref().ok().and_then(|sink| sink.derived.clone());
+    let derived = |candidate: &Candidate| {
+        candidate
+            .sink
+            .as_ref()
+            .ok()
+            .and_then(|sink| sink.derived.clone())
+    };
     found.dedup_by(|a, b| a.file == b.file && derived(a) == derived(b));
     found
 }

@@ -45,7 +45,8 @@ impl Monitor {
     /// Starts the thread. Must be called inside a runtime.
     pub(crate) fn start(operations: &Arc<SinkOperations>) -> Self {
         let is_stopped = Arc::<AtomicBool>::default();
-        let (watched, stopped) = (Arc::downgrade(operations), is_stopped.clone());
+        let watched = Arc::downgrade(operations);
+        let stopped = is_stopped.clone();
         let runtime = Handle::current();
         let thread = std::thread::spawn(move || {
             let _runtime = runtime.enter();
@@ -98,7 +99,8 @@ impl Sinks {
             }
             false
         });
-        let (mut known, mut due) = (std::mem::take(&mut self.sinks), BTreeMap::new());
+        let mut known = std::mem::take(&mut self.sinks);
+        let mut due = BTreeMap::new();
         for (record, spec) in operations.all() {
             let mut watched = known.remove(&record.name).unwrap_or_default();
             if operations.is_served() {
@@ -131,14 +133,15 @@ struct LastCount {
 /// Counts a sink's dead letters, unless their fingerprint is still `known`. Parsing many of them
 /// slows the workers down, because all threads share one malloc arena.
 fn count(record: &Record, config: &Config, known: Option<Fingerprint>) -> LastCount {
-    let (started, fingerprint) = (Instant::now(), dead_letters::fingerprint(config));
+    let started = Instant::now();
+    let fingerprint = dead_letters::fingerprint(config);
     let is_unchanged = known.is_some() && known == fingerprint && record.dead_letters().is_some();
     let listed = if is_unchanged {
         Ok(None)
     } else {
         dead_letters::list(config)
     };
-    let fingerprint = fingerprint.filter(|_| listed.is_ok());
+    let fingerprint = if listed.is_ok() { fingerprint } else { None };
     match listed {
         Ok(Some(entries)) => record.set_dead_letters(DeadLetterCount {
             stored: entries.len(),

@@ -211,12 +211,16 @@ impl Reconciler {
             .extend(tokens.iter().map(|text| text.as_str().into()));
         if !stability.is_unstable {
             let warnings = sessions::warnings(&listing, |name| self.shard.has(name));
-            for warning in warnings.iter().filter(|it| !self.warnings.contains(it)) {
+            for warning in warnings
+                .iter()
+                .filter(|warning| !self.warnings.contains(warning))
+            {
                 tracing::warn!("{warning}");
             }
             self.warnings = warnings;
         }
-        let (has_other_serve, grants) = (listing.has_other_serve, listing.grants());
+        let has_other_serve = listing.has_other_serve;
+        let grants = listing.grants();
         let is_own = |name: &SinkName| self.shard.has(name) && !stability.unstable.contains(name);
         self.admin.report_errors(&self.fleet, &listing, |name| {
             self.handles.contains_key(name)

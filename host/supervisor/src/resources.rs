@@ -125,7 +125,8 @@ impl SharedResources {
 
     /// Returns the tenant's shares, updated to its current quotas.
     pub fn shares(&self, name: &SinkName, sink: &TenantSink) -> TenantShares {
-        let (weight, most) = (sink.share, sink.sessions);
+        let weight = sink.share;
+        let most = sink.sessions;
         let fair = |semaphore: &FairSemaphore| semaphore.share(Quota::default());
         let mut tenants = lock(&self.tenants);
         let shares = tenants
@@ -185,7 +186,9 @@ impl SharedResources {
 
     /// The quotas that a command of the sink is charged to. Unlike a worker, it never resets the counts.
     pub fn accounting(&self, name: &SinkName, sink: &TenantSink) -> (Counts, Share, RateLimiter) {
-        let known = lock(&self.counts).get(name).map(|it| it.counts.clone());
+        let known = lock(&self.counts)
+            .get(name)
+            .map(|tenant| tenant.counts.clone());
         let counts = known.unwrap_or_else(|| self.counts(name, sink));
         let shares = self.shares(name, sink);
         (counts, shares.processor, shares.rate_limiter)
@@ -246,12 +249,14 @@ mod tests {
 
     #[test]
     fn a_tenant_gains_no_processor_time_from_having_more_sinks() {
-        let (runtime, processor) = (component_runtime().unwrap(), FairSemaphore::new(cores()));
+        let runtime = component_runtime().unwrap();
+        let processor = FairSemaphore::new(cores());
         let (slices, mut granted) = tokio::sync::mpsc::unbounded_channel();
         for (tenant, sinks) in [("large", 38 * cores()), ("small", 2 * cores())] {
             let share = processor.share(Quota::default());
             for _ in 0..sinks {
-                let (share, slices) = (share.clone(), slices.clone());
+                let share = share.clone();
+                let slices = slices.clone();
                 // Like a guest that loops, each task yields after every slice.
                 runtime.spawn(async move {
                     while !slices.is_closed() {

@@ -80,7 +80,7 @@ pub(crate) fn warnings(listing: &Listing, runs_here: impl Fn(&SinkName) -> bool)
         let Some(sink) = sink
             .as_ref()
             .ok()
-            .filter(|it| it.enabled && runs_here(name))
+            .filter(|sink| sink.enabled && runs_here(name))
         else {
             continue;
         };
@@ -97,10 +97,12 @@ pub(crate) fn warnings(listing: &Listing, runs_here: impl Fn(&SinkName) -> bool)
             sum.add(own);
         }
     }
-    let (mut warnings, mut all) = (Vec::new(), Connections::default());
+    let mut warnings = Vec::new();
+    let mut all = Connections::default();
     for (tenant, (limit, sum)) in tenants {
         let sum = sum.within(limit.min(of_process));
-        let (who, file) = (format!("tenant {tenant}"), format!("tenants/{tenant}.toml"));
+        let who = format!("tenant {tenant}");
+        let file = format!("tenants/{tenant}.toml");
         warnings.extend(sum.warning(&who, limit, &file));
         all.add(sum);
     }

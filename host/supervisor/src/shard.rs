@@ -50,7 +50,8 @@ impl FromStr for Shard {
             text.parse()
                 .map_err(|_| "expected two numbers, such as 0/3")
         };
-        let (index, count) = (number(index)?, number(count)?);
+        let index = number(index)?;
+        let count = number(count)?;
         if index < count {
             Ok(Self { index, count })
         } else {

@@ -67,7 +67,7 @@ impl Versions {
                 && known
                     .desired
                     .get(name)
-                    .is_none_or(|it| it.written != sink.written)
+                    .is_none_or(|desired| desired.written != sink.written)
             {
                 known.desired.insert(name.clone(), Arc::new(sink.clone()));
             }
@@ -121,7 +121,11 @@ impl Versions {
             let sink = known.tenants.with_present_grants(name, &sink, env)?;
             Ok((Arc::new(sink), loaded))
         };
-        let running = known.started.get(name).filter(|_| !wants_desired);
+        let running = if wants_desired {
+            None
+        } else {
+            known.started.get(name)
+        };
         let running = running.and_then(Started::running).map(regrant);
         running
             .filter(Result::is_ok)

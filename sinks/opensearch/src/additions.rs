@@ -56,7 +56,8 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
 
     /// Names the settings and fields that the index `new` lacks. A failure must not end the snapshot.
     pub(crate) fn tell_lost(&self, former: &(Described, Record), new: &Described) {
-        let (index, settings) = (&former.0.name, &former.0.settings);
+        let index = &former.0.name;
+        let settings = &former.0.settings;
         if let Some(names) = listed(self.inherited(former).keys()) {
             let message = format!("the new index inherits the settings {names} from `{index}`");
             self.log(Level::Info, &message, &[]);
@@ -116,7 +117,8 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
                 }
                 let mut actions = vec![json!({ "remove": { "index": holder, "alias": alias } })];
                 if !present.contains_key(&alias) {
-                    (add["index"], add["alias"]) = (json!(index), json!(alias));
+                    add["index"] = json!(index);
+                    add["alias"] = json!(alias);
                     actions.push(json!({ "add": add }));
                 }
                 let warning = format!(

@@ -216,7 +216,8 @@ pub(crate) fn answered(
     };
     let pause = response.retry_after_ms();
     // The server's own 404 is JSON. An ingress sends text while it has no route, as in a rollout.
-    let is_unrouted = response.status == 404 && response.body.first().is_some_and(|it| *it != b'{');
+    let is_unrouted =
+        response.status == 404 && response.body.first().is_some_and(|byte| *byte != b'{');
     Err(match trouble(response.status, &error, quotable, pause) {
         Trouble::Refused(refusal) if is_unrouted => Trouble::NotProcessed(refusal.failure),
         trouble => trouble,
@@ -244,7 +245,8 @@ pub(crate) fn of_all_shards(response: Response) -> Result<Response, Trouble> {
         failed: u64,
     }
     let summary: Summary = serde_json::from_slice(&response.body).map_err(|_| unexpected())?;
-    let (total, mut failed) = (summary.shards.total, summary.shards.failed);
+    let total = summary.shards.total;
+    let mut failed = summary.shards.failed;
     // A search may not count unavailable shards as failed. A refresh has unassigned replicas in its total.
     if summary.hits.is_some() || summary.pit_id.is_some() {
         failed = failed.max(total.saturating_sub(summary.shards.successful));

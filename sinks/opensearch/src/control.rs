@@ -232,7 +232,8 @@ impl Document {
             None => {
                 self.create_index(client, next)?;
                 client.prepare_control_index(&self.alias)?;
-                let (alias, id) = (segment(&self.alias), segment(&self.id));
+                let alias = segment(&self.alias);
+                let id = segment(&self.id);
                 format!("/{alias}/_create/{id}?require_alias=true")
             }
             Some(known) => {
@@ -260,8 +261,10 @@ impl Document {
 
     /// The path of a request that changes the document only if it is still `known`.
     fn path_if_unchanged(&self, index: &str, known: &Found) -> String {
-        let (index, id) = (segment(index), segment(&self.id));
-        let (seq_no, term) = (known.seq_no, known.primary_term);
+        let index = segment(index);
+        let id = segment(&self.id);
+        let seq_no = known.seq_no;
+        let term = known.primary_term;
         format!("/{index}/_doc/{id}?if_seq_no={seq_no}&if_primary_term={term}")
     }
 
@@ -306,7 +309,11 @@ impl Document {
         let form = form.filter(|form| !form.is_null() && active.clone().any(stays));
         let form = form.unwrap_or(&self.form);
         let forms = active.clone().filter_map(|(view, index)| {
-            let own = self.stored_form(view).filter(|_| stays((view, index)));
+            let own = if stays((view, index)) {
+                self.stored_form(view)
+            } else {
+                None
+            };
             let own = own.unwrap_or(&self.form);
             (own != form).then(|| (view.clone(), own.clone()))
         });

@@ -105,10 +105,14 @@ impl<H: Http + Clock + Log> VectorStore for Indices<'_, '_, H> {
     type Error = Unsent;
 
     fn look_up(&mut self, vectors: &mut Vectors) -> Result<(), Error> {
-        let (sink, view) = (self.sink, vectors.chunk().view());
+        let sink = self.sink;
+        let view = vectors.chunk().view();
         let active = sink.control.incarnations().active.swap_remove(view);
         let is_snapshot = self.places[view].as_ref().is_some_and(|place| place.is_new);
-        let failed = sink.failed[view].iter().filter(|_| is_snapshot);
+        let failed = is_snapshot
+            .then(|| sink.failed[view].iter())
+            .into_iter()
+            .flatten();
         for index in active.iter().chain(failed) {
             sink.reuse(index, &sink.tables[view], vectors, self.is_repair)?;
         }
@@ -169,16 +173,23 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
         vectors: &mut Vectors,
         is_repair: bool,
     ) -> Result<(), Error> {
-        let (chunk, fields) = (vectors.chunk(), table.embedding_fields());
+        let chunk = vectors.chunk();
+        let fields = table.embedding_fields();
         let sources = table.embedders.iter().flat_map(Embedder::source_columns);
-        let sources = BTreeSet::from_iter(sources.filter(|_| is_repair));
+        let sources = if is_repair {
+            BTreeSet::from_iter(sources)
+        } else {
+            BTreeSet::new()
+        };
         let is_source = |field: &&Field| sources.contains(&field.column);
         let texts = Vec::from_iter(table.fields.iter().filter(is_source));
         let names = fields.iter().flatten().chain(texts.iter().copied());
         let names = json!(Vec::from_iter(names.map(|field| &field.name)));
-        let (mut documents, mut right_texts) = (Vec::new(), Vec::new());
+        let mut documents = Vec::new();
+        let mut right_texts = Vec::new();
         for row in BTreeSet::from_iter(vectors.missing().map(|(_, row, _)| row)) {
-            let (mut scratch, mut document) = (Vec::new(), br#"{"_id":"#.to_vec());
+            let mut scratch = Vec::new();
+            let mut document = br#"{"_id":"#.to_vec();
             let mut has_key = table.id.push(chunk, row, &mut scratch, &mut document);
             if let Some(routing) = &table.routing {
                 document.extend_from_slice(br#","routing":"#);
@@ -206,7 +217,8 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
         let found: Found<'_> = serde_json::from_slice(&response.body)?;
         for (Document { source }, right) in found.docs.iter().zip(right_texts) {
             let stored = |name: &str| serde_json::from_str::<Value>(source.get(name)?.get()).ok();
-            let differs = |it: &&Field| stored(&it.name).unwrap_or_default() != right[&it.name];
+            let differs =
+                |field: &&Field| stored(&field.name).unwrap_or_default() != right[&field.name];
             if texts.iter().any(differs) {
                 continue;
             }

@@ -76,7 +76,8 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
     }
 
     fn look(&self, active: &[Option<String>]) -> Result<Obstacles, Error> {
-        let (mut found, mut taken) = (Obstacles::default(), Vec::new());
+        let mut found = Obstacles::default();
+        let mut taken = Vec::new();
         for (view, index) in active.iter().enumerate() {
             let behind = self.behind(view)?;
             let unusable = match index {

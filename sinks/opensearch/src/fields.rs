@@ -145,7 +145,11 @@ pub(crate) fn tables(
     let of_view = |view| findings.add(table(config, transforms, view));
     let tables = views.iter().filter_map(of_view).collect();
     if !findings.is_empty() {
-        let is_computed = |name: &&String| transforms.iter().any(|it| it.attribute == **name);
+        let is_computed = |name: &&String| {
+            transforms
+                .iter()
+                .any(|transform| transform.attribute == **name)
+        };
         findings.extend(unknown_columns(config, views, is_computed));
     }
     tables
@@ -202,7 +206,8 @@ fn add_copy_targets(config: &Config, view: &View, properties: &mut Map<String, V
 
 fn table(config: &Config, transforms: &[Transform], view: &View) -> Result<Table, Findings> {
     let embedders = Embedder::of_view(transforms, view)?;
-    let (of_view, view) = (view.columns.len(), &with_columns(view, &embedders)?);
+    let of_view = view.columns.len();
+    let view = &with_columns(view, &embedders)?;
     let id = TextKey::new(view, &view.key, MAX_ID_LEN).ok_or_else(|| {
         invalid(format!(
             "view `{}` has no key, and a document needs an id: give the view a unique key",

@@ -29,7 +29,9 @@ impl<H: Http + Clock + Log> Maintain for OpenSearch<H> {
         self.move_aliases()?;
         // No write checks the index of an idle view.
         for (view, index) in self.control.incarnations().active.iter().enumerate() {
-            if let Some(index) = index.as_ref().filter(|_| !self.document.awaits_snapshot()) {
+            if let Some(index) = index.as_ref()
+                && !self.document.awaits_snapshot()
+            {
                 self.adopt(view, index)?;
             }
         }

@@ -103,7 +103,11 @@ impl<H: Http + Clock + Log> ReadBack for OpenSearch<H> {
         })?;
         let found: Searched<Hit<'_>> = serde_json::from_slice(&response.body)?;
         let hits = found.hits.hits;
-        let last = hits.last().filter(|_| hits.len() >= limit as usize);
+        let last = if hits.len() >= limit as usize {
+            hits.last()
+        } else {
+            None
+        };
         let next = last.map(|last| Position {
             pit: found.pit_id.clone().unwrap_or(position.pit.clone()),
             after: last.sort.clone(),
@@ -146,7 +150,8 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
 
     /// Which fields readers get. Fails if they lack a part of the key.
     fn source_filter(&self, view: usize) -> Result<SourceFilter, Error> {
-        let (table, alias) = (&self.tables[view], &self.aliases[view]);
+        let table = &self.tables[view];
+        let alias = &self.aliases[view];
         let index = self.client.describe(alias)?;
         let source = index.unwrap_or_default().source;
         if table.key_fields().all(|field| source.keeps(&field.name)) {

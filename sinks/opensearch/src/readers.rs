@@ -104,7 +104,8 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
     /// The changes that bring each alias to its active index: the sink's own, and those that an operator
     /// has added.
     fn pending(&self, active: &[Option<String>]) -> Result<(Vec<Value>, Vec<AliasMove>), Error> {
-        let (mut actions, mut added) = (Vec::new(), Vec::new());
+        let mut actions = Vec::new();
+        let mut added = Vec::new();
         for (view, index) in active.iter().enumerate() {
             let alias = &self.aliases[view];
             let Some(index) = index else {
@@ -148,7 +149,7 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
         for (alias, given) in state.iter().flat_map(|state| &state.template_aliases) {
             for holder in self.holders(alias)?.own.keys() {
                 let is_former = former.contains_key(holder) && holder != index;
-                if is_former || retired.iter().any(|it| it.name == *holder) {
+                if is_former || retired.iter().any(|retired| retired.name == *holder) {
                     actions.push(json!({ "remove": { "index": holder, "alias": alias } }));
                 }
             }
@@ -176,7 +177,8 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
         if let Some(index) = index.filter(|index| !holders.get(*index).is_some_and(Self::is_right))
         {
             let mut add = definition();
-            (add["index"], add["alias"]) = (json!(index), json!(alias));
+            add["index"] = json!(index);
+            add["alias"] = json!(alias);
             actions.push(json!({ "add": add }));
         }
         actions

@@ -126,7 +126,8 @@ impl<'a, H: Http + Clock + Log, B: Batch> RequestLoop<'a, H, B> for Sending<'a, 
             .pop_front_if(|work| work.body.is_empty())
         {
             let skips_pipeline = self.skips_pipeline(&work)?;
-            let (table, rows) = (&self.tables[work.chunk.view()], work.rows.len());
+            let table = &self.tables[work.chunk.view()];
+            let rows = work.rows.len();
             let capacity = self.bytes_per_row * rows * 9 / 8 + 1024;
             let body = lines::body(
                 table,
@@ -148,7 +149,8 @@ impl<'a, H: Http + Clock + Log, B: Batch> RequestLoop<'a, H, B> for Sending<'a, 
                 );
                 self.refuse(&work, work.rows[0], ("row-too-large", &why), None, batch)?;
             } else if let Some(bytes_per_row) = bytes.checked_div(rows) {
-                (self.bytes_per_row, work.body) = (bytes_per_row, body);
+                self.bytes_per_row = bytes_per_row;
+                work.body = body;
                 self.requests.waiting.push_front(work);
             }
         }
@@ -156,7 +158,8 @@ impl<'a, H: Http + Clock + Log, B: Batch> RequestLoop<'a, H, B> for Sending<'a, 
     }
 
     fn start(&mut self, work: &mut Work) -> Result<Option<(H::Exchange, usize)>, Unsent> {
-        let (path, bytes) = (self.bulk_path(work)?, work.body.len());
+        let path = self.bulk_path(work)?;
+        let bytes = work.body.len();
         let body = std::mem::take(&mut work.body);
         let exchange = self.client.start("POST", &path, body);
         Ok(Some((exchange.map_err(Trouble::of_idempotent)?, bytes)))
@@ -167,7 +170,9 @@ impl<'a, H: Http + Clock + Log, B: Batch> RequestLoop<'a, H, B> for Sending<'a, 
         request: InFlight<Work, H::Exchange>,
         batch: &mut B,
     ) -> Result<(), Unsent> {
-        let (work, round, bytes) = (request.job, request.round, request.bytes);
+        let work = request.job;
+        let round = request.round;
+        let bytes = request.bytes;
         let view = work.chunk.view();
         let response = match answered(request.pending.wait(), Quotable::HoldsRows) {
             Ok(response) => response,
@@ -193,7 +198,8 @@ impl<'a, H: Http + Clock + Log, B: Batch> RequestLoop<'a, H, B> for Sending<'a, 
             }
             Err(trouble) => return Err(trouble.of_idempotent().into()),
         };
-        let (table, host) = (&self.tables[view], self.client.host());
+        let table = &self.tables[view];
+        let host = self.client.host();
         let skips = self.skips_pipeline.get(&view) == Some(&true);
         let mut judged = outcomes(&response, work.tombstones(), skips, table, host);
         let is_refused = matches!(judged, Err(Stop::Trouble(Trouble::Refused(_))));
@@ -213,7 +219,8 @@ impl<'a, H: Http + Clock + Log, B: Batch> RequestLoop<'a, H, B> for Sending<'a, 
             }
             Err(Stop::Trouble(trouble)) => return Err(trouble.of_idempotent().into()),
         };
-        let (mut left, mut last) = (Vec::new(), None);
+        let mut left = Vec::new();
+        let mut last = None;
         for (&row, outcome) in work.rows.iter().zip(outcomes) {
             match outcome {
                 Outcome::Done => self.stored(&work.chunk, &[row], batch),
@@ -282,7 +289,8 @@ impl<'a, H: Http + Clock + Log> Sending<'a, H> {
         let Some(at) = work.tombstones().position(|is_tombstone| is_tombstone) else {
             return Ok(false);
         };
-        let (table, row) = (&self.tables[work.chunk.view()], &work.rows[at..=at]);
+        let table = &self.tables[work.chunk.view()];
+        let row = &work.rows[at..=at];
         let body = lines::body(
             table,
             &work.chunk,
@@ -394,7 +402,8 @@ impl<'a, H: Http + Clock + Log> Sending<'a, H> {
         let table = table.filter(|table| table.columns.len() == chunk.columns().len());
         let table = table.ok_or_else(|| mismatch(&chunk.view().to_string()))?;
         let mut rows = Vec::with_capacity(all.len());
-        let (key, columns) = (table.key.iter().copied(), chunk.columns());
+        let key = table.key.iter().copied();
+        let columns = chunk.columns();
         let nullable: Vec<_> = key.filter(|at| columns[*at].has_nulls()).collect();
         for row in all.into_iter().map(|row| row as usize) {
             if let Some(at) = nullable.iter().find(|at| columns[**at].is_null(row)) {

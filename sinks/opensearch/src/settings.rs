@@ -115,7 +115,8 @@ mod tests {
             "final_pipeline": "stamp",
         });
         let given = given.as_object().expect("an object");
-        let (rows, control) = (of_rows(given, &Value::Null), of_control(given));
+        let rows = of_rows(given, &Value::Null);
+        let control = of_control(given);
         assert_eq!(rows["sort.field"], "v");
         assert_eq!(rows["final_pipeline"], "stamp");
         assert_eq!(rows["default_pipeline"], "_none");

@@ -158,7 +158,8 @@ impl<H: Http + Clock + Log> Target for OpenSearch<H> {
     ) -> Result<bool, Error> {
         let awaits_snapshot = self.purpose == Purpose::Checkpoint
             && (self.obstacles.has_unusable_index || self.document.awaits_snapshot());
-        let (client, document) = (&self.client, &mut self.document);
+        let client = &self.client;
+        let document = &mut self.document;
         let mut replace = || document.replace(client, next, commit, awaits_snapshot);
         if self.is_long_snapshot {
             convergent::retry_commit(self.client.host(), replace)
@@ -304,7 +305,9 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
         context: Context<Config>,
         transforms: &[Transform],
     ) -> Result<(Self, Option<String>), Error> {
-        let (sink_id, config, views) = (context.sink_id, context.config, context.views);
+        let sink_id = context.sink_id;
+        let config = context.config;
+        let views = context.views;
         let aliases = config.aliases(&views)?;
         let control = config.control_index();
         let names = aliases.iter();
@@ -365,7 +368,11 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
     /// Fails with a conflict if the stored checkpoint is not the one that this worker knows.
     pub(crate) fn check_not_fenced(&self) -> Result<(), Error> {
         // The copy keeps this read from changing the version that the next compare-and-set expects.
-        let stored = self.document.clone().read(&self.client)?.map(|it| it.text);
+        let stored = self
+            .document
+            .clone()
+            .read(&self.client)?
+            .map(|stored| stored.text);
         if stored.as_deref() != self.control.text() && self.purpose != Purpose::Preparation {
             return Err(Error::Conflict(stored));
         }

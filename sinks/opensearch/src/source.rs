@@ -21,12 +21,13 @@ impl SourceFilter {
 
     /// Whether `includes` and `excludes` keep all of a top-level field, regardless of `enabled`.
     pub(crate) fn selects(&self, field: &str) -> bool {
-        let (includes, excludes) = (strings(&self.0["includes"]), strings(&self.0["excludes"]));
+        let includes = strings(&self.0["includes"]);
+        let excludes = strings(&self.0["excludes"]);
         let below = format!("{field}.");
-        (includes.is_empty() || includes.iter().any(|it| matches(it, field)))
+        (includes.is_empty() || includes.iter().any(|pattern| matches(pattern, field)))
             && !excludes
                 .iter()
-                .any(|it| matches(it, field) || it.starts_with(&below))
+                .any(|pattern| matches(pattern, field) || pattern.starts_with(&below))
     }
 }
 

@@ -66,7 +66,8 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
             let Some(Some(place)) = places.get(view) else {
                 continue;
             };
-            let (table, index) = (&self.tables[view], place.name.as_str());
+            let table = &self.tables[view];
+            let index = place.name.as_str();
             if !views.contains(&view) {
                 views.push(view);
                 let refreshed = self.client.refresh(index);
@@ -175,7 +176,8 @@ fn values(
 
 /// The key of a row. `None` if a part is null, or no search can find it.
 fn key(table: &Table, chunk: &Chunk, row: usize) -> Option<Key> {
-    let (mut scratch, mut id) = (Vec::new(), Vec::new());
+    let mut scratch = Vec::new();
+    let mut id = Vec::new();
     if !table.id.push(chunk, row, &mut scratch, &mut id) {
         return None;
     }

@@ -37,7 +37,7 @@ pub(crate) struct Template {
 
 /// Names templates in a message.
 fn named(templates: &[Template]) -> String {
-    let names: Vec<_> = templates.iter().map(|it| it.name.as_str()).collect();
+    let names: Vec<_> = templates.iter().map(|field| field.name.as_str()).collect();
     if names.is_empty() {
         return "an index template".into();
     }
@@ -59,18 +59,20 @@ impl<H: Http> Client<H> {
     pub(crate) fn templates(&self, index: &str) -> Vec<Template> {
         let get = |path| -> Value {
             let response = self.send("GET", path, Vec::new());
-            response.and_then(|it| parsed(&it)).unwrap_or_default()
+            response
+                .and_then(|response| parsed(&response))
+                .unwrap_or_default()
         };
         // Global templates do not apply to hidden indices.
         let applies = |template: &Value| {
             let patterns = strings(&template["index_patterns"]);
-            !patterns.contains(&"*") && patterns.iter().any(|it| matches(it, index))
+            !patterns.contains(&"*") && patterns.iter().any(|pattern| matches(pattern, index))
         };
         let composable = get("/_index_template");
         let composable = composable["index_templates"].as_array().into_iter();
         let chosen = composable
             .flatten()
-            .map(|it| (&it["name"], &it["index_template"]))
+            .map(|entry| (&entry["name"], &entry["index_template"]))
             .filter(|(_, template)| applies(template))
             .max_by_key(|(_, template)| template["priority"].as_u64());
         if let Some((name, template)) = chosen {
@@ -79,12 +81,12 @@ impl<H: Http> Client<H> {
                 .into_iter()
                 .filter_map(|name| {
                     let mut all = components["component_templates"].as_array()?.iter();
-                    Some(&all.find(|it| it["name"] == name)?["component_template"])
+                    Some(&all.find(|component| component["name"] == name)?["component_template"])
                 });
             let source = parts
                 .chain([template])
                 .rev()
-                .find_map(|it| it.pointer("/template/mappings/_source"));
+                .find_map(|part| part.pointer("/template/mappings/_source"));
             return vec![Template {
                 name: name.as_str().unwrap_or_default().into(),
                 source: SourceFilter(source.cloned().unwrap_or_default()),
@@ -151,10 +153,14 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
             let index = active.unwrap_or_else(|| self.names[view].name(&Info::default(), ""));
             let existing = self.client.describe(&index)?;
             let templates = self.client.templates(&index);
-            let filters = templates.iter().map(|it| &it.source);
-            let filters = Vec::from_iter(filters.chain(existing.as_ref().map(|it| &it.source)));
-            let fields = self.tables[view].fields.iter().map(|it| it.name.as_str());
-            let is_dropped = |field: &&str| filters.iter().any(|it| !it.keeps(field));
+            let filters = templates.iter().map(|template| &template.source);
+            let filters =
+                Vec::from_iter(filters.chain(existing.as_ref().map(|existing| &existing.source)));
+            let fields = self.tables[view]
+                .fields
+                .iter()
+                .map(|field| field.name.as_str());
+            let is_dropped = |field: &&str| filters.iter().any(|filter| !filter.keeps(field));
             let dropped = Vec::from_iter(fields.filter(is_dropped));
             if !dropped.is_empty() {
                 warnings.push(format!(
@@ -174,8 +180,11 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
         let alias = &self.owner.control;
         let Some(index) = self.client.control_index(alias)? else {
             let mut templates = self.client.templates(&control_index_name(alias, ""));
-            templates.retain(|it| {
-                it.is_legacy && !CONTROL_FIELDS.iter().all(|field| it.source.selects(field))
+            templates.retain(|template| {
+                template.is_legacy
+                    && !CONTROL_FIELDS
+                        .iter()
+                        .all(|field| template.source.selects(field))
             });
             if templates.is_empty() {
                 return Ok(None);
@@ -184,7 +193,8 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
         };
         let aliases: Vec<_> = index.aliases.into_keys().collect();
         Ok((!aliases.is_empty()).then(|| {
-            let (name, aliases) = (&index.name, aliases.join(","));
+            let name = &index.name;
+let aliases = aliases.join(",");
             format!(
                 "the alias `{aliases}`, probably from {}, shows readers the checkpoint; send \
                  `DELETE /{name}/_alias/{aliases}`, and run `mz-wasm-sink resnapshot` if it also shows \

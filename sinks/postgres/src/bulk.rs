@@ -65,7 +65,8 @@ impl<'t> BulkWriter<'t> {
         batch: &mut B,
         first: Chunk,
     ) -> Result<Option<Chunk>, Stop> {
-        let (table, view) = (self.table, first.view());
+        let table = self.table;
+        let view = first.view();
         let staged = Staging::create(work, table, view)?.name;
         let key = Vec::from_iter(table.key.iter().map(|at| format!("c{at}"))).join(", ");
         let rows = format!("(SELECT * FROM {staged} ORDER BY {key}) AS n");

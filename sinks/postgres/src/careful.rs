@@ -197,7 +197,8 @@ impl<T: Transaction, B: Batch> Attempt<'_, T, B> {
         }
         self.batch.rewind();
         while let Some(chunk) = self.batch.next(PIECE)? {
-            let (view, table) = (chunk.view(), &self.tables[chunk.view()]);
+            let view = chunk.view();
+            let table = &self.tables[chunk.view()];
             self.work.changed.insert(view, false);
             // Counted rows are counted down when they are written.
             if table.is_counted || self.empty.contains(&view) {
@@ -264,7 +265,8 @@ impl<T: Transaction, B: Batch> Attempt<'_, T, B> {
         rows: &[Change],
         change: impl Fn(&mut Deletes<'_>, &mut Work<T>, &[Change]) -> Result<(), Stop>,
     ) -> Result<(), Stop> {
-        let (table, deletes) = (&self.tables[chunk.view()], &mut self.deletes);
+        let table = &self.tables[chunk.view()];
+        let deletes = &mut self.deletes;
         let stop = |refusal| stop_at(table, refusal);
         let attempt = |work: &mut Work<T>, part: &[Change]| match work
             .attempt(|work| change(deletes, work, part))?
@@ -284,7 +286,8 @@ impl<T: Transaction, B: Batch> Attempt<'_, T, B> {
 
     /// The changes of a chunk, without the rows that are known to be refused.
     fn changes(&mut self, chunk: &Chunk) -> Result<Changes, Stop> {
-        let (table, refused) = (&self.tables[chunk.view()], &self.history.refused);
+        let table = &self.tables[chunk.view()];
+        let refused = &self.history.refused;
         let mut changes = validate::changes(&mut self.work, table, chunk, 0..chunk.len(), true)?;
         changes.withdraw(table, |put| refused.contains(&chunk.position(put.row)));
         Ok(changes)
@@ -341,16 +344,18 @@ impl<T: Transaction, B: Batch> Attempt<'_, T, B> {
         rows: &[Change],
         may_postpone: bool,
     ) -> Result<Vec<u64>, Stop> {
-        let (view, table) = (chunk.view(), &self.tables[chunk.view()]);
+        let view = chunk.view();
+        let table = &self.tables[chunk.view()];
         // A collision may be transient here, because the other row may be about to release the
         // value.
         let is_undecidable = table.room == Room::None && table.is_counted;
         let equal = LazyCell::new(|| equal_puts(chunk, 0..chunk.len()));
-        let (mut postponed, mut rejected) = (Vec::new(), Vec::new());
+        let mut postponed = Vec::new();
+        let mut rejected = Vec::new();
         let mut suspect = None;
         let refused = |work: &mut Work<T>, change: Change, refusal: Refusal| {
-            let (position, collides) =
-                (chunk.position(change.row), refusal::is_collision(&refusal));
+            let position = chunk.position(change.row);
+            let collides = refusal::is_collision(&refusal);
             if collides && may_postpone {
                 postponed.push(position);
                 return Ok(());

@@ -315,7 +315,9 @@ pub(crate) struct Fingerprint {
 impl Fingerprint {
     /// `relations` has the relation of each table.
     pub fn new(tables: &[Table], relations: &[Relation]) -> Self {
-        let (mut rows, mut params, mut expected) = (Vec::new(), Vec::new(), Vec::new());
+        let mut rows = Vec::new();
+        let mut params = Vec::new();
+        let mut expected = Vec::new();
         for (at, (table, found)) in tables.iter().zip(relations).enumerate() {
             params.extend([table.sql.as_str().into(), found.watched.as_str().into()]);
             let last = params.len();

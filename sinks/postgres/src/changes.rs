@@ -24,7 +24,8 @@ pub(crate) struct Change {
 impl Change {
     /// The change of a row that is not counted.
     pub fn of_row(row: usize) -> Self {
-        let (count, id) = (1, 0);
+        let count = 1;
+        let id = 0;
         Change { row, count, id }
     }
 }

@@ -139,7 +139,8 @@ impl Checkpoint {
         let select = |name: &String| {
             let table = qualified(schema, name);
             let filter = (table == self.table).then_some("WHERE sink_id <> $1");
-            let (name, filter) = (literal(name), filter.unwrap_or_default());
+            let name = literal(name);
+            let filter = filter.unwrap_or_default();
             format!(
                 "SELECT {name}::text, sink_id::text, checkpoint::text, concat(frontier) FROM {table} {filter}"
             )
@@ -164,7 +165,9 @@ impl Checkpoint {
     /// [the record](occupancy), because an empty one would get the marker again. It is one statement,
     /// because `check` takes the text after a semicolon for the remedy.
     pub fn accept(&self, table: &str) -> String {
-        let (checkpoints, name, id) = (&self.table, literal(table), literal(&self.sink_id));
+        let checkpoints = &self.table;
+        let name = literal(table);
+        let id = literal(&self.sink_id);
         let forget = self.has_occupancy.then(|| {
             format!("WITH forgotten AS (UPDATE {checkpoints} SET tables_with_rows = tables_with_rows - {name} WHERE sink_id = {id}) ")
         });

@@ -75,7 +75,8 @@ impl<H: Postgres + Log> TableSink<H> {
     pub(crate) fn neighbors(&self) -> Result<Neighbors> {
         let schema = &self.config.schema;
         let tables = Statement::new(checkpoint::TABLES).param(quoted(schema));
-        let (mut usable, mut hidden) = (vec![self.config.checkpoint_table.clone()], Vec::new());
+        let mut usable = vec![self.config.checkpoint_table.clone()];
+        let mut hidden = Vec::new();
         for row in self.run(tables)?.rows {
             match &row[..] {
                 [Value::Text(name), Value::Bool(false)] => hidden.push(name.clone()),
@@ -150,10 +151,13 @@ impl<H: Postgres + Log> TableSink<H> {
             );
             return Err(refused(taken(table, "belongs to another sink", &advice)));
         }
-        for rival in rivals.iter().filter(|_| object.is_some()) {
-            let message = "taking over the table of another sink, which stops at its next commit";
-            let fields = [("table", &*table.sql), ("other_sink_id", &rival.sink_id)];
-            self.warn(message, &fields);
+        if object.is_some() {
+            for rival in rivals.iter() {
+                let message =
+                    "taking over the table of another sink, which stops at its next commit";
+                let fields = [("table", &*table.sql), ("other_sink_id", &rival.sink_id)];
+                self.warn(message, &fields);
+            }
         }
         Ok(self.plan_claim(neighbors, table, found))
     }
@@ -177,7 +181,8 @@ impl<H: Postgres + Log> TableSink<H> {
     }
 
     fn plan_claim(&self, neighbors: &Neighbors, table: &Table, found: &Relation) -> Claim {
-        let (own, owner) = (&self.checkpoint.identity, mark::owner(found));
+        let own = &self.checkpoint.identity;
+        let owner = mark::owner(found);
         let writers = writers(&neighbors.sinks, &table.name);
         let writers: Vec<_> = writers.map(|other| other.identity.clone()).collect();
         let is_fenced = |id: &String| writers.contains(id) || owner == Some(id);

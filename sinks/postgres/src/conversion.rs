@@ -77,7 +77,7 @@ impl Conversion {
         let conversion = Conversion {
             target: target.clone(),
             equality,
-            source: source.filter(|_| is_typed),
+            source: if is_typed { source } else { None },
             is_key,
         };
         (conversion, sent)
@@ -138,7 +138,8 @@ impl Conversion {
     /// The expression that reads a column back as text. `None` if the view's spelling of the value
     /// is lost, so that `verify` cannot compare it.
     pub fn read(&self, column: &str) -> Option<String> {
-        let (text, brackets) = (self.text(column), self.target.brackets());
+        let text = self.text(column);
+        let brackets = self.target.brackets();
         match (&self.equality, &self.source) {
             _ if self.target.is_vector() || self.is_from_float() => Some(text),
             (Equality::Number, Some(_)) => Some(format!("{text}::numeric{brackets}::text")),

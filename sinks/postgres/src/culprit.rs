@@ -24,7 +24,8 @@ impl RowKey {
         } else {
             table.key.clone()
         };
-        let (mut cells, change) = (Cells::new(table, chunk), Change::of_row(row));
+        let mut cells = Cells::new(table, chunk);
+        let change = Change::of_row(row);
         let values = Vec::from_iter(columns.iter().map(|at| {
             let text = String::from_utf8_lossy(cells.text(*at, &change).unwrap_or(b"NULL"));
             String::from_iter(text.chars().take(MAX_VALUE_CHARS))

@@ -122,9 +122,11 @@ impl Planner<'_> {
             let renamed = self.settings.rename.get(name).unwrap_or(name);
             Some((renamed.as_str(), former.column_type(name)?))
         });
-        let counters = [(ROW_ID, ColumnType::Uuid), (COUNT, ColumnType::Int64)]
-            .into_iter()
-            .filter(|_| former.key.is_empty());
+        let counters = if former.key.is_empty() {
+            vec![(ROW_ID, ColumnType::Uuid), (COUNT, ColumnType::Int64)]
+        } else {
+            Vec::new()
+        };
         let mut removed = BTreeMap::new();
         for column in &self.relation.columns {
             if mark::is_abandoned(column) {
@@ -258,10 +260,12 @@ impl Planner<'_> {
         }
         let mut actions = Vec::new();
         for (new, value) in conversions {
-            let (name, to) = (quoted(&new.name), &new.full_type);
+            let name = quoted(&new.name);
+            let to = &new.full_type;
             actions.push(format!("ALTER COLUMN {name} TYPE {to} USING {value}"));
             if let Some(old) = self.relation.column_mut(&new.name) {
-                (old.ty, old.full_type) = (new.ty.clone(), to.clone());
+                old.ty = new.ty.clone();
+                old.full_type = to.clone();
             }
         }
         // One statement rewrites the table once.
@@ -273,7 +277,8 @@ impl Planner<'_> {
 
     /// The old value in the new type. The snapshot replaces it, except in a row that stays as a stale one.
     fn converted(&self, old: &Column, new: &Column) -> Result<String> {
-        let (name, to) = (quoted(&old.name), &new.full_type);
+        let name = quoted(&old.name);
+        let to = &new.full_type;
         if widens(&old.ty, &new.ty) {
             return Ok(format!("{name}::{to}"));
         }
@@ -284,7 +289,8 @@ impl Planner<'_> {
             "timestamptz" => " AT TIME ZONE 'UTC'",
             _ => "",
         };
-        let (from, into) = (&old.ty, &new.ty);
+        let from = &old.ty;
+        let into = &new.ty;
         let (cast, is_exact) = if is_time(from) && is_time(into) {
             let utc = format!("({name}{})::timestamp", zone(from));
             let cast = format!("({utc}{})::{to}", zone(into));
@@ -317,8 +323,11 @@ impl Planner<'_> {
     /// Stops unless every value `is_exact` in the type `to`. No snapshot restores the values of a row that
     /// is marked as deleted, or that this snapshot marks.
     fn require_exact_cast(&self, old: &Column, to: &str, is_exact: &str) -> Result {
-        let (table, name, current) = (&self.table.sql, quoted(&old.name), self.current_name(old));
-        let (kept, current) = (quoted(&format!("{current}_old")), quoted(&current));
+        let table = &self.table.sql;
+        let name = quoted(&old.name);
+        let current = self.current_name(old);
+        let kept = quoted(&format!("{current}_old"));
+        let current = quoted(&current);
         if (self.holds)(format!(
             "SELECT NOT EXISTS (SELECT FROM (SELECT {current} AS {name} FROM {table}) AS t WHERE NOT ({is_exact}))"
         ))? {

@@ -54,9 +54,11 @@ impl Deferred {
         let Some(collision) = &self.collision else {
             return Ok(Vec::new());
         };
-        let (name, mut positions) = (&table.own_rows, Vec::new());
+        let name = &table.own_rows;
+        let mut positions = Vec::new();
         for (nulls, rows) in table.by_pattern(chunk, rows) {
-            let (mut keys, mut params) = (KeySet::new(table, chunk.view()), Vec::new());
+            let mut keys = KeySet::new(table, chunk.view());
+            let mut params = Vec::new();
             keys.extend(chunk, &rows);
             let sql = format!(
                 "SELECT json_agg(n.pos)::text FROM {} JOIN {name} AS t ON {} WHERE {RESTORE} AND EXISTS ( \

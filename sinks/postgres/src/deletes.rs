@@ -65,7 +65,8 @@ impl<'t> Deletes<'t> {
         chunk: &Chunk,
         rows: &[Change],
     ) -> Result<(), Stop> {
-        let (view, table) = (chunk.view(), &self.tables[chunk.view()]);
+        let view = chunk.view();
+        let table = &self.tables[chunk.view()];
         if rows.is_empty() {
             return Ok(());
         }
@@ -92,7 +93,8 @@ impl<'t> Deletes<'t> {
         let table = &self.tables[view];
         let mut params = Vec::new();
         let absent = absent(&keys, staged.as_deref(), &mut params) + " AND " + RESTORE;
-        let (name, live) = (&table.own_rows, table.and_is_live());
+        let name = &table.own_rows;
+        let live = table.and_is_live();
         if table.is_shared {
             let sql = format!("SELECT count(*)::text FROM {name} AS t WHERE {absent}{live}");
             work.push(by_hash())?;
@@ -157,10 +159,14 @@ impl<'t> Deletes<'t> {
         statement: Statement,
     ) -> Result<Outcome, Stop> {
         for (view, selection) in &self.pending {
-            let (Selection::Only(keys), false) = (selection, self.reads_all()) else {
+            let Selection::Only(keys) = selection else {
                 work.push(by_hash())?;
                 break;
             };
+            if self.reads_all() {
+                work.push(by_hash())?;
+                break;
+            }
             for nulls in &keys.null_patterns {
                 let relation = || {
                     let mut params = Vec::new();
@@ -207,11 +213,14 @@ impl<'t> Deletes<'t> {
     /// `gone` has the rows to delete, `edges` the references to them, and `live` the referring rows
     /// that remain, with all their ancestors.
     fn statement(&self) -> Statement {
-        let (mut params, mut steps) = (Vec::new(), String::new());
+        let mut params = Vec::new();
+        let mut steps = String::new();
         let reads_all = self.reads_all();
         // `OFFSET 0` keeps a subquery from being joined in another order.
         let fence = |is_indexed| (is_indexed && !reads_all).then_some(" OFFSET 0");
-        let (mut gone, mut edges, mut keys) = (Vec::new(), Vec::new(), Vec::new());
+        let mut gone = Vec::new();
+        let mut edges = Vec::new();
+        let mut keys = Vec::new();
         for (view, selection) in &self.pending {
             let table = &self.tables[*view];
             let name = &table.own_rows;
@@ -286,7 +295,8 @@ impl Selection<'_> {
         };
         let key = |at: &usize| format!("{} AS c{at}", table.columns[*at].operand());
         let key = Vec::from_iter(table.key.iter().map(key)).join(", ");
-        let (id, name) = (row_id("t"), &table.own_rows);
+        let id = row_id("t");
+        let name = &table.own_rows;
         let select = |filter| {
             format!("SELECT {id} AS id, {position} AS pos, {key} FROM {name} AS t {filter}")
         };

@@ -21,7 +21,8 @@ use crate::{checkpoint, fit};
 impl<H: Postgres + Log> TableSink<H> {
     /// Reads the catalog again. `expected` is this worker's checkpoint.
     pub(crate) fn reload(&mut self, expected: Option<&str>) -> Result {
-        let (mut relations, mut dropped) = (Vec::new(), None);
+        let mut relations = Vec::new();
+        let mut dropped = None;
         for (view, (table, old)) in self.tables.iter().zip(&self.relations).enumerate() {
             let Some(mut new) = self.look(&table.name)? else {
                 self.recreated.insert(view);
@@ -70,7 +71,8 @@ impl<H: Postgres + Log> TableSink<H> {
     /// Returns whether a partition was replaced. One that is only removed does not stop the sink,
     /// because that is how old rows expire. It is remembered in `new`, in case it is created again.
     fn track_partitions(&self, old: &Relation, new: &mut Relation) -> bool {
-        let (mut is_replaced, mut removed) = (false, Vec::new());
+        let mut is_replaced = false;
+        let mut removed = Vec::new();
         let partitions = old.partitions.iter();
         for gone in partitions.filter(|partition| !new.family.contains(&partition.oid)) {
             let replaces = |other: &Partition| other.name == gone.name || other.bound == gone.bound;

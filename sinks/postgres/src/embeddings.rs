@@ -62,7 +62,12 @@ impl<H: Postgres + Log + Http + Clock + Clone> StoresEmbeddings for TableSink<H>
         expected: Option<&str>,
         next: &str,
     ) -> Result {
-        let Some(name) = staging_name(&self.config).filter(|_| batch.info().rows > 0) else {
+        let name = if batch.info().rows > 0 {
+            staging_name(&self.config)
+        } else {
+            None
+        };
+        let Some(name) = name else {
             return self.write(batch, expected, next);
         };
         self.check_vector_columns()?;
@@ -125,11 +130,14 @@ impl<H: Postgres + Log> TableSink<H> {
     fn check_vector_columns(&self) -> Result {
         for (table, found) in self.tables.iter().zip(&self.relations) {
             for (vector, hash) in table.embedding_columns() {
-                let (Some(column), None) = (found.column(&vector.name), found.column(&hash.name))
-                else {
+                let Some(column) = found.column(&vector.name) else {
                     continue;
                 };
-                let (name, sql) = (&vector.sql, &table.sql);
+                if found.column(&hash.name).is_some() {
+                    continue;
+                }
+                let name = &vector.sql;
+                let sql = &table.sql;
                 if self.has_values(sql, column)? {
                     let message = format!(
                         "the column {name} of the table {sql} has values that no transform wrote. \
@@ -239,8 +247,10 @@ impl<H: Postgres + Log + Http + Clock> EmbeddingStage<H> {
         let rows = Changes::new(table, chunk, 0..chunk.len()).puts;
         for ((vector, hash), embedder) in table.embedding_columns().zip(&table.embedders) {
             let key = format!("(t.{} || '{}')", hash.sql, embedder.scope());
-            let sources = embedder.source_columns().filter(|_| is_repair);
-            let columns = BTreeSet::from_iter(sources.chain(table.key.clone()));
+            let mut columns = BTreeSet::from_iter(table.key.clone());
+            if is_repair {
+                columns.extend(embedder.source_columns());
+            }
             let Statement { sql, params } = table.relation(columns, chunk, &rows);
             // A table that awaits its new key has no index on it.
             let (plan, matches) = if table.index.order.is_empty() {
@@ -251,7 +261,8 @@ impl<H: Postgres + Log + Http + Clock> EmbeddingStage<H> {
             let mut sql = format!(", {sql} WHERE {matches}");
             if is_repair {
                 for at in embedder.source_columns() {
-                    let (name, ty) = (&table.columns[at].sql, &table.columns[at].declared_type);
+                    let name = &table.columns[at].sql;
+                    let ty = &table.columns[at].declared_type;
                     sql += &format!(" AND t.{name}::text IS NOT DISTINCT FROM n.c{at}::{ty}::text");
                 }
                 // A column without dimensions accepts any length, and `real[]` also NULL and NaN.
@@ -261,7 +272,8 @@ impl<H: Postgres + Log + Http + Clock> EmbeddingStage<H> {
                     embedder.settings.dimensions
                 );
             }
-            let (vector, last) = (&vector.sql, params.len());
+            let vector = &vector.sql;
+            let last = params.len();
             let sql = format!(
                 "INSERT INTO {} SELECT ${}::text, {key}, \
                  translate(t.{vector}::text, '[]', '{{}}') FROM {} AS t {sql} \
@@ -281,7 +293,9 @@ impl<H: Postgres + Log + Http + Clock> EmbeddingStage<H> {
                 // The table awaits its columns or its new key, or it cannot hold one of the keys.
                 Err(PostgresError::Refused(refusal))
                     if refusal.code != INSUFFICIENT_PRIVILEGE
-                        && ["22", "42"].iter().any(|it| refusal.code.starts_with(it)) => {}
+                        && ["22", "42"]
+                            .iter()
+                            .any(|class| refusal.code.starts_with(class)) => {}
                 copied => copied.map_err(of_repeatable)?,
             }
         }

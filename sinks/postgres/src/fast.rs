@@ -103,7 +103,8 @@ fn replace<'t, T: Transaction, B: Batch>(
     view: usize,
     first: Option<Chunk>,
 ) -> Result<Option<(Chunk, usize)>, Stop> {
-    let (table, is_first) = (&tables[view], batch.info().committed.is_none());
+    let table = &tables[view];
+    let is_first = batch.info().committed.is_none();
     let is_empty = staging::is_empty(work, table, is_first)?;
     let is_rewritten = table.is_counted && table.soft_delete.is_none();
     if !is_empty && (first.is_none() || is_rewritten) {

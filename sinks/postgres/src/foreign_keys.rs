@@ -12,7 +12,8 @@ pub(crate) fn check(tables: &mut [Table], found: &[Relation]) -> Vec<Finding> {
     let mut findings = Vec::new();
     let of_sink = |oid: i64| found.iter().position(|found| found.family.contains(&oid));
     for (at, relation) in found.iter().enumerate() {
-        let (parent, mut children) = (&tables[at], Vec::new());
+        let parent = &tables[at];
+        let mut children = Vec::new();
         for key in &relation.references {
             let child = of_sink(key.from).map(|at| &tables[at]);
             let referenced = Referenced::of(parent, relation, key);
@@ -40,7 +41,8 @@ pub(crate) fn check(tables: &mut [Table], found: &[Relation]) -> Vec<Finding> {
         }
         let cascades = relation.cascades.iter();
         for (key, child) in cascades
-            .filter_map(|key| Some((key, of_sink(key.from)?)).filter(|_| of_sink(key.to).is_none()))
+            .filter(|key| of_sink(key.to).is_none())
+            .filter_map(|key| Some((key, of_sink(key.from)?)))
         {
             findings.push(Finding::misfit(format!(
                 "a change of {} can cascade through tables that the sink does not write, and from \
@@ -82,13 +84,15 @@ impl Referenced {
 
 fn subject(parent: &Table, key: &Reference) -> String {
     let from = qualified(&key.schema, &key.table);
-    let (name, parent) = (&key.name, &parent.sql);
+    let name = &key.name;
+    let parent = &parent.sql;
     format!("the foreign key {name:?} of {from} refers to {parent}")
 }
 
 /// Requires that a foreign key between tables of the sink can wait for the end of the transaction.
 fn check_deferrable(parent: &Table, key: &Reference) -> Option<Finding> {
-    let (from, name) = (qualified(&key.schema, &key.table), quoted(&key.name));
+    let from = qualified(&key.schema, &key.table);
+    let name = quoted(&key.name);
     let problem = format!("{}, and this sink writes both tables", subject(parent, key));
     let fix = format!("ALTER TABLE {from} ALTER CONSTRAINT {name} DEFERRABLE");
     (!key.is_deferrable).then(|| Finding::misfit(problem).fixed_by(fix))

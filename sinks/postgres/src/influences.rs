@@ -28,7 +28,8 @@ pub(crate) struct MissingRows {
 impl<H: Postgres + Log> TableSink<H> {
     /// The value of `mz:influences` for a view, which is empty for most tables.
     pub(crate) fn influences(&self, view: usize) -> Map<String, Value> {
-        let (table, found) = (&self.tables[view], &self.relations[view]);
+        let table = &self.tables[view];
+        let found = &self.relations[view];
         let mut trigger_columns = Vec::new();
         for (column, of_view) in table.columns.iter().zip(&self.views[view].columns) {
             let mut triggers = found.triggers.iter();

@@ -74,7 +74,9 @@ impl<H: Postgres + Log> TableSink<H> {
 
         let mut owns_all = true;
         for at in script_order(&relations) {
-            let (table, found, view) = (&mut tables[at], &mut relations[at], &self.views[at]);
+            let table = &mut tables[at];
+            let found = &mut relations[at];
+            let view = &self.views[at];
             let stored_view = former.iter().find(|former| former.name == view.name);
             let mut coverage = match stored_view {
                 None if checkpoints.is_some() && !is_readable => Coverage::Unknown,
@@ -235,8 +237,10 @@ impl<H: Postgres + Log> TableSink<H> {
         });
         for mut finding in misfits {
             // The query fails if the key's columns are only planned, and then they have no values.
-            let obstacle = finding.obstacle.take().filter(|_| may_read);
-            if obstacle.is_some_and(|query| self.holds(Statement::new(query)) == Ok(true)) {
+            let obstacle = finding.obstacle.take();
+            if may_read
+                && obstacle.is_some_and(|query| self.holds(Statement::new(query)) == Ok(true))
+            {
                 finding.fix = None;
                 findings.push(finding);
                 finding = Finding::misfit(format!(
@@ -286,7 +290,8 @@ fn planned(
     statements: &[String],
     is_due: bool,
 ) -> Option<Finding> {
-    let (name, sql) = (&table.sql, statements.join("; "));
+    let name = &table.sql;
+    let sql = statements.join("; ");
     if statements.is_empty() {
         return None;
     } else if found.is_owned {

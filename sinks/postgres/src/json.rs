@@ -29,7 +29,8 @@ enum Container {
 ///
 /// This does not recurse, because PostgreSQL nests values deeper than the sandbox's stack allows.
 pub(crate) fn write(json: &RawValue, out: &mut String) -> Result<(), serde_json::Error> {
-    let (mut rest, mut open) = (json.get(), Vec::new());
+    let mut rest = json.get();
+    let mut open = Vec::new();
     while let Some(next) = rest.chars().next() {
         if next == '"' {
             let mut strings = serde_json::Deserializer::from_str(rest).into_iter::<String>();
@@ -112,7 +113,8 @@ mod tests {
     #[test]
     fn any_depth_is_written_without_recursion() {
         let nested = |open: &str, close: &str| open.repeat(10_000) + &close.repeat(10_000);
-        let (text, mut out) = (nested(r#"{"b": "}:", "aa": ["#, "]}"), String::new());
+        let text = nested(r#"{"b": "}:", "aa": ["#, "]}");
+        let mut out = String::new();
         write(serde_json::from_str(&text).unwrap(), &mut out).unwrap();
         assert!(out == nested(r#"{"aa":["#, r#"],"b":"}:"}"#));
     }

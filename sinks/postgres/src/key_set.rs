@@ -68,7 +68,8 @@ impl<'t> KeySet<'t> {
             return Ok(());
         }
         let mut params = Vec::new();
-        let (name, keys) = (&self.spill_table, self.in_memory(&mut params));
+        let name = &self.spill_table;
+        let keys = self.in_memory(&mut params);
         let sql = if self.has_spilled {
             format!("INSERT INTO {name} {keys}")
         } else {

@@ -90,7 +90,8 @@ impl Table {
         keys: impl FnOnce() -> Statement,
     ) -> Vec<Statement> {
         let lock = self.is_pinned(nulls).then(|| {
-            let (Statement { sql, params }, matches) = (keys(), self.matches(nulls));
+            let Statement { sql, params } = keys();
+            let matches = self.matches(nulls);
             let sql = format!(
                 "SELECT count(*)::int FROM (SELECT FROM {} AS t, {sql} WHERE {matches} \
                  FOR NO KEY UPDATE OF t) AS locked",
@@ -131,7 +132,8 @@ impl Table {
         let after_nulls = order.iter().rposition(is_null).map_or(0, |at| at + 1);
         let (head, tail) = order.split_at(after_nulls.max(self.index.seek_from));
         let mut bounds = Vec::from_iter(head.iter().enumerate().map(|(place, (at, _))| {
-            let ((operand, value), is_any) = (self.operands(*at), self.is_any(*at));
+            let (operand, value) = self.operands(*at);
+            let is_any = self.is_any(*at);
             match place {
                 _ if self.is_null_in(nulls, *at) => format!("{operand} {IS_NULL}"),
                 0 => is_any,
@@ -147,14 +149,17 @@ impl Table {
             } else {
                 ("<=", ">=")
             };
-            let (row, sought) = (operands.join(", "), values.join(", "));
+            let row = operands.join(", ");
+            let sought = values.join(", ");
             bounds.push(format!("ROW({row}) {from} ROW({sought})"));
             // After a range, a further bound would not end the scan, but prolong it.
             if head[1..].iter().all(is_null) {
                 bounds.push(format!("{} {to} {}", operands[0], values[0]));
             }
         }
-        let (table, bounds, order) = (&self.own_rows, bounds.join(" AND "), self.order_by(false));
+        let table = &self.own_rows;
+        let bounds = bounds.join(" AND ");
+        let order = self.order_by(false);
         format!("SELECT t.ctid FROM {table} AS t WHERE {bounds}{order} LIMIT 1")
     }
 
@@ -192,7 +197,9 @@ impl Table {
 
     /// The disjoint conditions for a join of the whole table. The first is for keys without NULL.
     pub fn joins(&self) -> Vec<String> {
-        let (mut equal, mut same, mut values) = (Vec::new(), Vec::new(), Vec::new());
+        let mut equal = Vec::new();
+        let mut same = Vec::new();
+        let mut values = Vec::new();
         for (operand, value) in self.key.iter().map(|at| self.operands(*at)) {
             equal.push(format!("{operand} = {value}"));
             // Arrays are equal if their elements are NULL, and can be hashed.
@@ -203,7 +210,8 @@ impl Table {
             }
             values.push(value);
         }
-        let (values, same) = (values.join(", "), same.join(" AND "));
+        let values = values.join(", ");
+        let same = same.join(" AND ");
         let with_null = format!("num_nulls({values}) > 0 AND {same}");
         let with_null = self.has_nullable_key().then_some(with_null);
         Vec::from_iter([equal.join(" AND ")].into_iter().chain(with_null))

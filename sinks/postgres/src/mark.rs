@@ -104,7 +104,8 @@ pub(crate) fn end_soft_delete(table: &str, column: &Column) -> String {
 }
 
 pub(crate) fn comment_on_column(table: &str, name: &str, comment: &str) -> String {
-    let (name, comment) = (quoted(name), literal(comment));
+    let name = quoted(name);
+    let comment = literal(comment);
     format!("COMMENT ON COLUMN {table}.{name} IS {comment}")
 }
 

@@ -38,7 +38,8 @@ impl<H: Postgres + Log> TableSink<H> {
         }
         let mut relations = self.relations.clone();
         for at in info.snapshot_of.iter().map(|view| *view as usize) {
-            let (table, found) = (&mut tables[at], &self.relations[at]);
+            let table = &mut tables[at];
+            let found = &self.relations[at];
             let former = stored.iter().find(|former| former.name == table.view);
             if self.missing.is_some()
                 || self.may_differ(at, table, former, found, info.committed.is_some())

@@ -76,7 +76,8 @@ impl<H: Postgres + Log> TableSink<H> {
             self.null_keys.insert(view, NullKey::Planned(name));
             return Ok(());
         };
-        let (sql, key) = (&table.sql, table.key_sql());
+        let sql = &table.sql;
+        let key = table.key_sql();
         let nullable = table.key_columns().map(|column| drop_not_null(&column.sql));
         // The index comes first, because readers do not wait while it is built.
         let statements = vec![
@@ -119,7 +120,8 @@ impl<H: Postgres + Log> TableSink<H> {
     /// The decision of the current write about a NULL in the key of a view, as far as that is known. It is known
     /// in advance for a constraint of the user, where an abandoned write could use up serial ids.
     pub(crate) fn null_key(&self, view: usize) -> Option<NullKey> {
-        let (table, found) = (&self.tables[view], &self.relations[view]);
+        let table = &self.tables[view];
+        let found = &self.relations[view];
         let primary_key = primary_key_on_key(table, found);
         let is_own = mark::creator(found).is_some()
             && found.is_owned

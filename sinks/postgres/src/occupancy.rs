@@ -135,7 +135,8 @@ impl<H: Postgres + Log> TableSink<H> {
         info: &Info,
     ) -> Result<Occupancy, Stop> {
         let last = self.occupancy.as_ref().map(|(_, tables)| tables);
-        let (mut filled, mut probes) = (Vec::new(), Vec::new());
+        let mut filled = Vec::new();
+        let mut probes = Vec::new();
         for (view, table) in self.tables.iter().enumerate() {
             // A stored row proves nothing if a later change can count it down, or a trigger can delete it.
             let keeps_rows = !table.is_counted && !table.has_triggers;
@@ -159,7 +160,8 @@ impl<H: Postgres + Log> TableSink<H> {
         }
         let mut record = Occupancy::new();
         for view in filled.into_iter().flatten() {
-            let (table, mut files) = (&self.tables[view], self.relations[view].files.clone());
+            let table = &self.tables[view];
+            let mut files = self.relations[view].files.clone();
             // The write may have created or rewritten the table.
             if table.ddl.is_some() {
                 let look = catalog::look(&self.config.schema, &table.name);
@@ -191,7 +193,8 @@ impl Table {
     fn has_live_rows(&self) -> String {
         let order = self.index.can_pin.then(|| self.order_by(true));
         let order = order.unwrap_or_default();
-        let (table, live) = (&self.own_rows, self.and_is_live());
+        let table = &self.own_rows;
+        let live = self.and_is_live();
         let highest = format!(
             "EXISTS (SELECT FROM (SELECT * FROM {table} AS t{order} LIMIT {MAX_PROBED_ROWS}) AS t WHERE true{live})"
         );

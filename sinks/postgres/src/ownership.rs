@@ -31,10 +31,12 @@ impl<H: Postgres + Log> TableSink<H> {
         if is_ordinary && self.postponed.is_none() {
             return Ok(Vec::new());
         }
-        let (before, after) = (StoredView::all(expected), StoredView::all(Some(next)));
+        let before = StoredView::all(expected);
+        let after = StoredView::all(Some(next));
         // `retire` must not take a table in order to drop it.
         let may_claim = !checkpoint::is_held(next);
-        let (mut claims, mut neighbors) = (Vec::new(), None);
+        let mut claims = Vec::new();
+        let mut neighbors = None;
         for (table, found) in self.tables.iter().zip(&self.relations) {
             let is_view = |view: &&StoredView| view.name == table.view;
             let Some(now) = after.iter().find(is_view) else {
@@ -69,7 +71,8 @@ impl<H: Postgres + Log> TableSink<H> {
 
     /// Returns the errors with which the first write would refuse tables, without claiming any.
     pub(crate) fn check_new_tables(&self, stored: Option<&str>) -> Result<Vec<Finding>> {
-        let (neighbors, mut findings) = (self.neighbors()?, Vec::new());
+        let neighbors = self.neighbors()?;
+        let mut findings = Vec::new();
         for (table, found) in self.tables.iter().zip(&self.relations) {
             if found.exists() && StoredView::find(stored, &table.view).is_none() {
                 findings.extend(Finding::of(self.claim(&neighbors, (table, found), None))?);
@@ -129,7 +132,12 @@ impl<H: Postgres + Log> TableSink<H> {
                 && !table.writes(source)
                 && old_rename.get(source) != rename.get(source);
             let renamed = found.column(rename.get(source).unwrap_or(source));
-            let Some(column) = renamed.or(found.column(source).filter(|_| is_renamable)) else {
+            let unrenamed = if is_renamable {
+                found.column(source)
+            } else {
+                None
+            };
+            let Some(column) = renamed.or(unrenamed) else {
                 continue;
             };
             let is_own = written.contains(&&column.name) || mark::written_type(column).is_some();

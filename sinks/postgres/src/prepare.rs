@@ -47,7 +47,8 @@ impl<H: Postgres + Log> TableSink<H> {
         self.ignore_removed_cascades(&former, &mut relations)?;
         self.postponed = None;
         if let Err(error) = self.check_tables(tables, relations.clone(), stored.as_deref()) {
-            (self.tables, self.relations) = (new_tables(&self.config, &self.views)?, relations);
+            self.tables = new_tables(&self.config, &self.views)?;
+            self.relations = relations;
             // Every write checks these tables again.
             self.missing = Some(error.clone());
             // A successor may have altered the table, and its predecessor must still be able to retire.
@@ -120,7 +121,9 @@ impl<H: Postgres + Log> TableSink<H> {
             }
         }
         finding::first(foreign_keys::check(&mut tables, &relations))?;
-        (self.tables, self.relations, self.missing) = (tables, relations, missing);
+        self.tables = tables;
+        self.relations = relations;
+        self.missing = missing;
         Ok(())
     }
 

@@ -65,7 +65,8 @@ impl<H: Postgres + Log> ReadBack for TableSink<H> {
             return self.expired_rows(view, &missing);
         }
         let after: Option<Position> = after.map(serde_json::from_slice).transpose()?;
-        let (mut limit, mut omits_values) = (max.clamp(1, MOST_ROWS), false);
+        let mut limit = max.clamp(1, MOST_ROWS);
+        let mut omits_values = false;
         let found = loop {
             let found = self.select(view, after.as_ref(), limit, omits_values);
             let is_too_large = match &found {
@@ -96,7 +97,11 @@ impl<H: Postgres + Log> TableSink<H> {
         let key = table.key_columns().map(Column::operand);
         let values = table.columns.iter().enumerate().map(|(at, column)| {
             let is_needed = table.key.contains(&at) || column.source == Source::Count;
-            let sql = expression(column).filter(|_| is_needed || !omits_values);
+            let sql = if is_needed || !omits_values {
+                expression(column)
+            } else {
+                None
+            };
             sql.unwrap_or_else(|| "NULL::text".into())
         });
         let position = table.key_columns().map(|column| {
@@ -109,10 +114,13 @@ impl<H: Postgres + Log> TableSink<H> {
         });
         let columns: Vec<_> = values.chain(position).collect();
         // IS NOT NULL would look at the fields of a composite value.
-        let is_set = key.clone().map(|it| format!("{it} IS DISTINCT FROM NULL"));
+        let is_set = key
+            .clone()
+            .map(|column| format!("{column} IS DISTINCT FROM NULL"));
         let is_set = is_set.collect::<Vec<_>>().join(" AND ");
         let key = key.collect::<Vec<_>>().join(", ");
-        let (columns, from) = (columns.join(", "), &table.own_rows);
+        let columns = columns.join(", ");
+        let from = &table.own_rows;
         let mut select = Statement::new(format!("SELECT record_send(ROW({columns})) FROM "));
         let null_keys = after.and_then(|after| after.null_keys);
         // The column for soft deletes is added by the first write that needs it.
@@ -130,7 +138,7 @@ impl<H: Postgres + Log> TableSink<H> {
         } else {
             let has_key = null_keys.is_none();
             select.sql += &format!("{from} AS t WHERE ({is_set}) = {has_key}{live}");
-            if let Some(after) = after.filter(|_| has_key) {
+            if has_key && let Some(after) = after {
                 let operator = if after.returned > 0 { ">=" } else { ">" };
                 let key_types = table.key_columns().map(|column| &column.sql_type).zip(1..);
                 let last = Vec::from_iter(key_types.map(|(ty, number)| format!("${number}::{ty}")));
@@ -167,7 +175,11 @@ impl<H: Postgres + Log> TableSink<H> {
         let table = &self.tables[view];
         let members = self.members(view);
         let null_keys = after.and_then(|after| after.null_keys);
-        let counter = table.counter().filter(|_| null_keys.is_none());
+        let counter = if null_keys.is_none() {
+            table.counter()
+        } else {
+            None
+        };
         let key = |row: &[Field<'_>]| {
             let texts = row.iter().skip(table.columns.len()).zip(&table.key);
             Vec::from_iter(texts.map(|(value, at)| match row[*at] {
@@ -177,14 +189,18 @@ impl<H: Postgres + Log> TableSink<H> {
         };
         let declarations = self.declarations(view);
         let mut annotations = self.annotations(view, &declarations);
-        let (mut json, mut room, mut next) = (b"[".to_vec(), u64::from(limit), None);
+        let mut json = b"[".to_vec();
+        let mut room = u64::from(limit);
+        let mut next = None;
         let mut values = Vec::new();
         let mut records = records(found);
-        let (mut unread, mut read) = (records.next(), 0);
+        let mut unread = records.next();
+        let mut read = 0;
         while let Some(bytes) = unread {
-            let rest = record::decode(bytes, &mut values)
-                .filter(|_| values.len() == table.columns.len() + table.key.len())
-                .ok_or_else(|| Error::permanent("unreadable-value", "a row is malformed"))?;
+            let rest = match record::decode(bytes, &mut values) {
+                Some(rest) if values.len() == table.columns.len() + table.key.len() => rest,
+                _ => return Err(Error::permanent("unreadable-value", "a row is malformed")),
+            };
             unread = (!rest.is_empty())
                 .then_some(rest)
                 .or_else(|| records.next());
@@ -260,7 +276,8 @@ impl<H: Postgres + Log> TableSink<H> {
     /// The members that begin a page's first row, each with its comma. They tell `verify` how the stored
     /// rows may differ from those of the view.
     fn annotations(&self, view: usize, declarations: &Map<String, serde_json::Value>) -> Vec<u8> {
-        let (table, mut all) = (&self.tables[view], Map::new());
+        let table = &self.tables[view];
+        let mut all = Map::new();
         for (column, of_view) in table.columns.iter().zip(&self.views[view].columns) {
             let nul = (table.replaces_nul && !column.form.is_plain()).then_some("replace-nul");
             let conversion = column.conversion.as_ref();
@@ -297,7 +314,8 @@ impl<H: Postgres + Log> TableSink<H> {
 /// The ranges of the key's index that follow the key `last`, and appends their parameters. NULL sorts
 /// last, but a comparison of rows would leave it out.
 fn ranges_after(table: &Table, last: &[Option<String>], params: &mut Vec<Value>) -> Vec<String> {
-    let (mut ranges, mut prefix) = (vec!["false".to_owned()], String::new());
+    let mut ranges = vec!["false".to_owned()];
+    let mut prefix = String::new();
     for (column, value) in table.key_columns().zip(last) {
         let operand = column.operand();
         let Some(value) = value else {
@@ -343,8 +361,12 @@ fn exceeds_page(found: &Outcome) -> bool {
         _ => 1,
     };
     // Nearly all pages are too small to be worth a scan.
-    records.clone().map(|it| it.len()).sum::<usize>() > MAX_PAGE_BYTES / MAX_ESCAPE
-        && records.flat_map(|it| it.iter()).map(escaped).sum::<u64>() > MAX_PAGE_BYTES as u64
+    records.clone().map(|record| record.len()).sum::<usize>() > MAX_PAGE_BYTES / MAX_ESCAPE
+        && records
+            .flat_map(|record| record.iter())
+            .map(escaped)
+            .sum::<u64>()
+            > MAX_PAGE_BYTES as u64
 }
 
 /// A value that the view's type cannot have is returned as it is, so that its row is different.
@@ -386,7 +408,10 @@ fn expression(column: &Column) -> Option<String> {
 }
 
 fn field_type(column: &Column) -> &'static str {
-    let (Source::View(_), Form::Scalar(ty)) = (column.source, &column.form) else {
+    let Source::View(_) = column.source else {
+        return "text";
+    };
+    let Form::Scalar(ty) = &column.form else {
         return "text";
     };
     match ty {

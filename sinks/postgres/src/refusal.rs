@@ -96,7 +96,8 @@ pub(crate) fn reason_in(refusal: &Refusal, table: &Table, column: Option<usize>)
     let Some(column) = column.map(|at| &table.columns[at]) else {
         return reason;
     };
-    let (name, ty) = (&column.name, &column.declared_type);
+    let name = &column.name;
+    let ty = &column.declared_type;
     format!("{reason}, in the column {name:?} of the type {ty}")
 }
 
@@ -187,7 +188,8 @@ pub(crate) fn of_write(
 
 /// The error of any other statement that the database refuses.
 pub(crate) fn error(refusal: Refusal) -> Error {
-    let (sqlstate, message) = (refusal.code.as_str(), &refusal.message);
+    let sqlstate = refusal.code.as_str();
+    let message = &refusal.message;
     let text = match sqlstate {
         _ if is_about_rows(&refusal) => {
             let text = format!("a statement is refused by {}", reason(&refusal));

@@ -37,7 +37,8 @@ pub(crate) fn reject<B: Batch>(
     refused: &[Refused],
 ) -> Result<(), Stop> {
     for Refused { row, column, why } in refused {
-        let (is_key, ty) = (table.is_key(*column), &table.columns[*column].declared_type);
+        let is_key = table.is_key(*column);
+        let ty = &table.columns[*column].declared_type;
         let column = &table.columns[*column].name;
         let code = match why {
             Why::NullInKey => "null-in-key",

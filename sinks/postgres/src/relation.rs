@@ -16,11 +16,13 @@ impl Table {
         chunk: &Chunk,
         rows: &[Change],
     ) -> Statement {
-        let (mut select, mut params) = (Vec::new(), Vec::new());
+        let mut select = Vec::new();
+        let mut params = Vec::new();
         for at in columns {
             let column = &self.columns[at];
             params.push(Value::Text(array(self, at, chunk, rows)));
-            let (number, ty) = (params.len(), &column.sql_type);
+            let number = params.len();
+            let ty = &column.sql_type;
             let (sent, cast) = if column.is_sent_as_text() {
                 ("text", format!("::{ty}"))
             } else {

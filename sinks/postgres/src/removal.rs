@@ -27,7 +27,8 @@ SELECT string_agg(oid::regclass::text, ', ' ORDER BY oid) FROM readers WHERE oid
 impl<H: Postgres + Log> TableSink<H> {
     /// The part of a name by which `retire` finds the tables of this sink's removed views.
     pub(crate) fn removed_tag(&self) -> String {
-        let (table, sink_id) = (&self.config.checkpoint_table, &self.checkpoint.sink_id);
+        let table = &self.config.checkpoint_table;
+        let sink_id = &self.checkpoint.sink_id;
         let owner = digest(&format!("{table}\0{sink_id}"));
         format!("_removed_{}_", &owner[..8])
     }
@@ -69,7 +70,9 @@ impl<H: Postgres + Log> TableSink<H> {
         if info.upper > info.lower {
             return Ok(None);
         }
-        let (mut statements, mut renames, mut tables) = (Vec::new(), Vec::new(), Vec::new());
+        let mut statements = Vec::new();
+        let mut renames = Vec::new();
+        let mut tables = Vec::new();
         for view in StoredView::removed(expected, next) {
             let Some(name) = self.removed_table(&view) else {
                 let message = "a view was removed, and the name of its table is not known: this sink no \
@@ -95,7 +98,8 @@ impl<H: Postgres + Log> TableSink<H> {
                 statements.extend(mark::remove_creator(&from, &removed));
             }
             let stem = &name[..name.floor_char_boundary(MAX_STEM)];
-            let (tag, number) = (self.removed_tag(), renames.len() + 1);
+            let tag = self.removed_tag();
+            let number = renames.len() + 1;
             let to = format!("{stem}{tag}{}_{number}", info.epoch);
             if removed.soft_delete_record.is_some() {
                 statements.push(self.checkpoint.move_soft_deletes(name, &to));
@@ -133,7 +137,8 @@ impl<H: Postgres + Log> TableSink<H> {
             for (child, parent) in [(removed, live), (live, removed)] {
                 let keys = parent.references.iter();
                 for key in keys.filter(|key| child.family.contains(&key.from)) {
-                    let (table, name) = (qualified(&key.schema, &key.table), quoted(&key.name));
+                    let table = qualified(&key.schema, &key.table);
+                    let name = quoted(&key.name);
                     let message = "dropping a foreign key between a removed table and a live one";
                     self.warn(message, &[("table", &table), ("constraint", &name)]);
                     let drop = format!("ALTER TABLE {table} DROP CONSTRAINT IF EXISTS {name}");

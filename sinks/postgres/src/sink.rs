@@ -186,7 +186,8 @@ impl<H: Postgres + Log> TableSink<H> {
         }
         self.null_keys.clear();
         // Each table may need a further attempt for its key, and three for soft deletes.
-        let (mut reloads, mut own_changes) = (0, 0);
+        let mut reloads = 0;
+        let mut own_changes = 0;
         while reloads < MAX_RELOADS && own_changes <= 4 * self.tables.len() + MAX_RELOADS {
             if self.is_migrating() || self.has_altered || self.missing.is_some() {
                 let stored = self.prepare(new_tables(&self.config, &self.views)?)?;
@@ -220,7 +221,7 @@ impl<H: Postgres + Log> TableSink<H> {
             }
             self.plan_migration(&info, expected)
                 .map_err(|error| self.with_grant(error))?;
-            if let Some(missing) = self.missing.as_ref().filter(|_| has_data) {
+            if has_data && let Some(missing) = self.missing.as_ref() {
                 return Err(missing.clone());
             }
             self.require_snapshots(&info, expected)?;
@@ -364,7 +365,8 @@ impl<H: Postgres + Log> TableSink<H> {
         if blocked.rows > 0 {
             let text = "keeping stale rows: they were deleted from their views, but other rows of the \
                         sink still reference them";
-            let (rows, by) = (blocked.rows.to_string(), blocked.constraints.join(", "));
+            let rows = blocked.rows.to_string();
+            let by = blocked.constraints.join(", ");
             self.warn(text, &[("rows", &rows), ("by", &by)]);
         }
         Ok(())

@@ -140,7 +140,8 @@ impl Table {
     fn purge(&self, found: &Relation, condition: &str) -> String {
         let mut condition = format!("t.{condition}");
         for key in &found.references {
-            let (child, refers) = (qualified(&key.schema, &key.table), &key.condition);
+            let child = qualified(&key.schema, &key.table);
+            let refers = &key.condition;
             condition += &format!(" AND NOT EXISTS (SELECT FROM {child} AS c WHERE {refers})");
         }
         format!("DELETE FROM {} AS t WHERE ({condition})", self.own_rows)
@@ -190,7 +191,9 @@ impl<H: Postgres + Log> TableSink<H> {
                 statements.push(self.release_column(table, found, column)?);
             }
         }
-        if let Some(wanted) = table.soft_delete.as_ref().filter(|_| found.exists()) {
+        if let Some(wanted) = table.soft_delete.as_ref()
+            && found.exists()
+        {
             match found.column(&wanted.name) {
                 Some(column) if found.marks_deletes_in(column) => {}
                 Some(column) => statements.push(self.take_column(table, column)?),

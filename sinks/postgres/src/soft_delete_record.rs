@@ -54,7 +54,10 @@ impl Relation {
     /// dump.
     fn unconfirmed_record(&self) -> Option<&SoftDeleteRecord> {
         let has_mark = self.columns.iter().any(mark::is_soft_delete);
-        self.soft_delete_record.as_ref().filter(|_| !has_mark)
+        if has_mark {
+            return None;
+        }
+        self.soft_delete_record.as_ref()
     }
 }
 
@@ -76,7 +79,8 @@ impl Checkpoint {
 
     /// The statement that lets a record follow its renamed table.
     pub fn move_soft_deletes(&self, from: &str, to: &str) -> String {
-        let (from, to) = (literal(&row_id(from)), literal(&row_id(to)));
+        let from = literal(&row_id(from));
+        let to = literal(&row_id(to));
         let table = &self.table;
         format!("UPDATE {table} SET sink_id = {to} WHERE sink_id = {from}")
     }
@@ -117,7 +121,8 @@ impl<H: Postgres + Log> TableSink<H> {
 
     /// The record that agrees with the settings. `None` if the table has no column for soft deletes.
     fn wanted_record(&self, at: usize) -> Option<SoftDeleteRecord> {
-        let (view, setting) = (&self.views[at], self.tables[at].soft_delete.as_ref()?);
+        let view = &self.views[at];
+        let setting = self.tables[at].soft_delete.as_ref()?;
         let column = self.relations[at].column(&setting.name)?;
         Some(SoftDeleteRecord {
             column: column.name.clone(),
@@ -147,7 +152,10 @@ impl<H: Postgres + Log> TableSink<H> {
     pub(crate) fn check_archive_key(&self, at: usize) -> Result {
         let table = &self.tables[at];
         let old = &self.relations[at].soft_delete_record;
-        let (Some(old), Some(wanted)) = (old, self.wanted_record(at)) else {
+        let Some(old) = old else {
+            return Ok(());
+        };
+        let Some(wanted) = self.wanted_record(at) else {
             return Ok(());
         };
         if old.stays_distinct_under(&wanted.key) || !self.has_rows(table)? {

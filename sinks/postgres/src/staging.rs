@@ -115,8 +115,11 @@ pub(crate) fn copy<T: Transaction, B: Batch>(
         stream.finish()
     };
     let has_checks = table.checks().next().is_some();
-    let (mut running, mut sent, mut stored) = (None, 0, 0);
-    let (view, time) = (first.view(), first.timestamps().first().copied());
+    let mut running = None;
+    let mut sent = 0;
+    let mut stored = 0;
+    let view = first.view();
+    let time = first.timestamps().first().copied();
     let mut next = Some((first, 0));
     while let Some((chunk, _)) = &next {
         // Changes of counted rows add up, so only those at the first timestamp can be copied.
@@ -204,7 +207,8 @@ impl<'t> Staging<'t> {
             format!("({}) ON COMMIT DROP", Vec::from_iter(typed).join(", "))
         } else {
             let select = columns.map(|(column, at)| format!("{} AS c{at}", column.sql));
-            let (select, from) = (Vec::from_iter(select).join(", "), &table.sql);
+            let select = Vec::from_iter(select).join(", ");
+            let from = &table.sql;
             format!("ON COMMIT DROP AS SELECT {select} FROM {from} WITH NO DATA")
         };
         let create = format!("CREATE TEMPORARY TABLE mz_wasm_sink_{view} {definition}");
@@ -220,7 +224,8 @@ impl<'t> Staging<'t> {
         first: Chunk,
         sweep: &mut Sweep<'_>,
     ) -> Result<Option<(Chunk, usize)>, Stop> {
-        let (table, name) = (self.table, &self.name);
+        let table = self.table;
+        let name = &self.name;
         let next = copy(work, batch, table, name, first, sweep)?;
         // Autovacuum does not analyze temporary tables, and the planner needs the statistics.
         work.push(Statement::new(format!("ANALYZE {name}")))?;
@@ -230,9 +235,13 @@ impl<'t> Staging<'t> {
     /// Updates the rows that differ, and inserts those that are new. Rows that are the same are not
     /// touched.
     pub fn write_different<T: Transaction>(&self, work: &mut Work<T>) -> Result<(), Stop> {
-        let (table, name, joins) = (self.table, &self.name, self.table.joins());
+        let table = self.table;
+        let name = &self.name;
+        let joins = self.table.joins();
         let others = (0..table.columns.len()).filter(|at| !table.is_key(*at));
-        let (mut set, mut old, mut new) = (Vec::new(), Vec::new(), Vec::new());
+        let mut set = Vec::new();
+        let mut old = Vec::new();
+        let mut new = Vec::new();
         for at in others {
             let column = &table.columns[at].sql;
             set.push(format!("{column} = n.c{at}"));
@@ -244,24 +253,30 @@ impl<'t> Staging<'t> {
             old.push(format!("t.{} IS NULL", column.sql));
             new.push("true".into());
         }
-        let (own_rows, set) = (&table.own_rows, set.join(", "));
+        let own_rows = &table.own_rows;
+        let set = set.join(", ");
         // `*<>` compares the stored bytes of records: 0 and -0 differ, and so do 1 month and 30 days.
-        let (old, new) = (old.join(", "), new.join(", "));
-        for matches in joins.iter().filter(|_| !set.is_empty()) {
-            let differs =
-                format!("{matches} AND {RESTORE} AND ROW({old})::record *<> ROW({new})::record");
-            let update =
-                format!("UPDATE {own_rows} AS t SET {set} FROM {name} AS n WHERE {differs}");
-            if !table.may_skip_rows {
-                work.extend([by_hash(), Statement::new(update)])?;
-                continue;
+        let old = old.join(", ");
+        let new = new.join(", ");
+        if !set.is_empty() {
+            for matches in joins.iter() {
+                let differs = format!(
+                    "{matches} AND {RESTORE} AND ROW({old})::record *<> ROW({new})::record"
+                );
+                let update =
+                    format!("UPDATE {own_rows} AS t SET {set} FROM {name} AS n WHERE {differs}");
+                if !table.may_skip_rows {
+                    work.extend([by_hash(), Statement::new(update)])?;
+                    continue;
+                }
+                let count = format!(
+                    "SELECT count(*)::text FROM {own_rows} AS t, {name} AS n WHERE {differs}"
+                );
+                work.push(by_hash())?;
+                let expected = json::parse(&work.run(Statement::new(count))?)?;
+                work.push(by_hash())?;
+                work.push_counted(Statement::new(update), expected)?;
             }
-            let count =
-                format!("SELECT count(*)::text FROM {own_rows} AS t, {name} AS n WHERE {differs}");
-            work.push(by_hash())?;
-            let expected = json::parse(&work.run(Statement::new(count))?)?;
-            work.push(by_hash())?;
-            work.push_counted(Statement::new(update), expected)?;
         }
         let is_new = table.lacks_key(&format!("{} AS t", table.own_rows));
         let new = format!("{name} AS n WHERE {is_new} AND {RESTORE}");

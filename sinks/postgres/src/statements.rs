@@ -87,14 +87,16 @@ impl Table {
     /// The condition that the table lacks the key of a row `n`. The lock waits for a concurrent delete,
     /// after which the row counts as absent.
     fn is_absent(&self, nulls: NullPattern) -> String {
-        let (table, matches) = (&self.own_rows, self.matches(nulls));
+        let table = &self.own_rows;
+        let matches = self.matches(nulls);
         format!("{RESTORE} AND NOT EXISTS (SELECT FROM {table} AS t WHERE {matches} FOR KEY SHARE)")
     }
 
     /// The SQL that updates or inserts the rows of a [relation](Self::relation), without
     /// proposing an existing row as an insert. It must follow [`Self::before_change`].
     pub fn put_from(&self, rows: &str, nulls: NullPattern) -> String {
-        let (table, matches) = (&self.own_rows, self.matches(nulls));
+        let table = &self.own_rows;
+        let matches = self.matches(nulls);
         let set = self.assignments(|at| format!("n.c{at}"));
         if self.merges {
             // Each row is written in turn. A concurrent insert of the same key fails the statement, and so
@@ -148,7 +150,8 @@ impl Table {
 
     /// Inserts the relation `n`.
     pub fn insert(&self, rows: &str) -> String {
-        let (table, (names, values)) = (&self.sql, self.insert_lists());
+        let table = &self.sql;
+        let (names, values) = self.insert_lists();
         format!(
             "INSERT INTO {table} AS t ({names}) OVERRIDING SYSTEM VALUE SELECT {values} FROM {rows}"
         )
@@ -156,7 +159,8 @@ impl Table {
 
     /// Inserts the relation `n`, and updates the rows that exist or are inserted concurrently.
     pub fn upsert(&self, rows: &str) -> String {
-        let (insert, key) = (self.insert(rows), self.key_sql());
+        let insert = self.insert(rows);
+        let key = self.key_sql();
         let set = self.assignments(|at| format!("excluded.{}", self.columns[at].sql));
         let update = if set.is_empty() {
             "NOTHING"
@@ -170,7 +174,8 @@ impl Table {
     fn assignments(&self, value: impl Fn(usize) -> String) -> String {
         let changed = (0..self.columns.len()).filter(|at| !self.is_key(*at));
         let changed = changed.map(|at| {
-            let (name, value) = (&self.columns[at].sql, value(at));
+            let name = &self.columns[at].sql;
+            let value = value(at);
             match self.columns[at].source {
                 Source::Count => format!("{name} = t.{name} + {value}"),
                 _ => format!("{name} = {value}"),
@@ -233,7 +238,8 @@ impl Table {
         for (nulls, rows) in self.by_pattern(chunk, rows) {
             let keys = || self.keys(chunk, &rows);
             statements.extend(self.before_change(nulls, keys));
-            let (Statement { sql, params }, column) = (keys(), &self.columns[self.key[0]]);
+            let Statement { sql, params } = keys();
+            let column = &self.columns[self.key[0]];
             // One index scan for all keys is a third cheaper than a scan for each, but serves only a key of
             // one column.
             let is_one_array = params.len() == 1 && !column.is_sent_as_text();

@@ -131,7 +131,8 @@ impl Table {
     pub fn new(config: &Settings, view: &View) -> Result<Self, Error> {
         let mut own = config.table(&view.name);
         let embedders = Embedder::of_view(&config.transforms, view)?;
-        let (of_view, view) = (view.columns.len(), &with_columns(view, &embedders)?);
+        let of_view = view.columns.len();
+        let view = &with_columns(view, &embedders)?;
         for Embedder { settings, .. } in &embedders {
             let ty = match settings.element {
                 Element::F32 => "vector",
@@ -152,7 +153,11 @@ impl Table {
             let remedy = format!("set `rename` in [sink.tables.{:?}]", view.name);
             names::check(&what, name, &remedy)?;
             // Typed JSON could merge two keys, such as lists with NULL and with a JSON null.
-            let value_type = view.value_type(source).filter(|_| !view.key.contains(&at));
+            let value_type = if view.key.contains(&at) {
+                None
+            } else {
+                view.value_type(source)
+            };
             let mut column = Column::new(name, Source::View(at), source.ty.clone(), value_type);
             if let Some(ty) = own.types.get(&source.name) {
                 column.declared_type.clone_from(ty);

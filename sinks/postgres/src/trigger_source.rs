@@ -60,7 +60,10 @@ fn selects_into(mut targets: &[&str], column: &str) -> bool {
 fn updates(tokens: &[&str], table: &str, column: &str) -> bool {
     tokens.split(|token| *token == ";").any(|statement| {
         let position = |word: &str| statement.iter().position(|token| *token == word);
-        let (Some(update), Some(set)) = (position("update"), position("set")) else {
+        let Some(update) = position("update") else {
+            return false;
+        };
+        let Some(set) = position("set") else {
             return false;
         };
         let is_assigned =

@@ -75,7 +75,8 @@ fn misfits<T: Transaction>(
         Some(conversion) if conversion.resolves_names() => refusal::is_invalid_name,
         _ => refusal::is_invalid_input,
     };
-    let (mut changed, mut unreadable) = (BTreeSet::new(), Vec::new());
+    let mut changed = BTreeSet::new();
+    let mut unreadable = Vec::new();
     let attempt = |work: &mut Work<T>, part: &[Change]| {
         let values = relation::array(table, column, chunk, part);
         let outcome = match work.probe(Statement::new(&sql).param(values), is_invalid)? {

@@ -227,7 +227,8 @@ impl<T: Transaction> Work<T> {
         write: impl FnOnce(&mut Self) -> Result<(), Stop>,
     ) -> Result<Option<Refusal>, Stop> {
         self.send()?;
-        (self.is_compared, self.is_attempt) = (false, true);
+        self.is_compared = false;
+        self.is_attempt = true;
         self.waiting.push(Statement::new("SAVEPOINT rows"));
         let written = write(self).and_then(|()| self.run(Statement::new("RELEASE SAVEPOINT rows")));
         self.is_attempt = false;

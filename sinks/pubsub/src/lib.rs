@@ -105,7 +105,8 @@ impl Settings {
     /// Subscribers rely on the order within a key across restarts, so its derivation must never
     /// change.
     fn ordering_key(&self, change: &Change) -> String {
-        let (view, digest) = (&change.view.name, key_digest(change));
+        let view = &change.view.name;
+        let digest = key_digest(change);
         let hash = u64::from_be_bytes(std::array::from_fn(|index| digest[index]));
         match hash.checked_rem(self.ordering_keys.into()) {
             Some(bucket) => format!("{view}/{bucket}"),
@@ -232,8 +233,11 @@ impl Queue for Settings {
 
     fn message(&self, change: &Change, body: String) -> Result<Message> {
         let group = self.ordering_key(change);
-        let (view, op, key) = (&change.view.name, change.op.name(), &change.idempotency_key);
-        let (view, ordering_key) = (serde_json::to_string(view)?, serde_json::to_string(&group)?);
+        let view = &change.view.name;
+        let op = change.op.name();
+        let key = &change.idempotency_key;
+        let view = serde_json::to_string(view)?;
+        let ordering_key = serde_json::to_string(&group)?;
         // Without this attribute, the CloudEvents binding reads the message in binary mode.
         let content_type = match self.event_format {
             EventFormat::Cloudevents => r#","content-type":"application/cloudevents+json""#,
@@ -259,7 +263,7 @@ impl Queue for Settings {
         struct Published {
             message_ids: Vec<IgnoredAny>,
         }
-        let is_complete = |it: Published| it.message_ids.len() == positions.len();
+        let is_complete = |published: Published| published.message_ids.len() == positions.len();
         Outcomes::All(match response.status {
             200..300 if response.json().is_ok_and(is_complete) => Outcome::Accepted,
             200..300 => Outcome::Retry(Failure::new(

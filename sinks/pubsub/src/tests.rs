@@ -38,7 +38,11 @@ fn publish(topic: &RefCell<Vec<Value>>, request: &Request) -> Reply {
     let messages = body["messages"].as_array().unwrap();
     assert!(messages.len() <= 1000 && request.body.len() <= 10_000_000);
     let ordering_key = &messages[0]["orderingKey"];
-    assert!(messages.iter().all(|it| it["orderingKey"] == *ordering_key));
+    assert!(
+        messages
+            .iter()
+            .all(|message| message["orderingKey"] == *ordering_key)
+    );
     topic.borrow_mut().extend_from_slice(messages);
     reply(200, &json!({ "messageIds": vec!["1"; messages.len()] }))
 }
@@ -102,7 +106,8 @@ fn a_message_has_the_event_its_attributes_and_a_stable_ordering_key() {
 #[test]
 fn each_key_keeps_its_order_when_requests_fail() {
     for (ordering_keys, distinct) in [(1, 1), (4, 4), (0, 50)] {
-        let (topic, requests) = (RefCell::default(), Cell::new(0));
+        let topic = RefCell::default();
+        let requests = Cell::new(0);
         let mut sink = open(ordering_keys, |request| {
             match requests.replace(requests.get() + 1) % 3 {
                 0 => error(503, "UNAVAILABLE", ""),
@@ -111,12 +116,13 @@ fn each_key_keeps_its_order_when_requests_fail() {
         });
         let mut batch = batch((0..2500).map(|i| i % 50));
         sink.write(&mut batch, None, "next").unwrap();
-        let (mut found, mut expected) = (timestamps(&topic), Vec::from_iter(0..2500));
+        let mut found = timestamps(&topic);
+        let mut expected = Vec::from_iter(0..2500);
         found.sort_by_key(|i| i % 50);
         expected.sort_by_key(|i| i % 50);
         assert_eq!(found, expected);
         let keys = topic.take().into_iter();
-        let keys = BTreeSet::from_iter(keys.map(|it| it["orderingKey"].to_string()));
+        let keys = BTreeSet::from_iter(keys.map(|message| message["orderingKey"].to_string()));
         assert_eq!(keys.len(), distinct);
         assert!(requests.get() < 100, "{}", requests.get());
     }

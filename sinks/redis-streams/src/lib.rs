@@ -86,7 +86,8 @@ impl<H: Redis + Log> Sink for StreamsSink<H> {
 
     fn open(host: H, mut context: Context<Settings>) -> Result<(Self, Option<String>)> {
         context.views = context.config.event_format.own_views(context.views)?;
-        let (settings, views) = (&context.config, &context.views);
+        let settings = &context.config;
+        let views = &context.views;
         let invalid = |message| Err(Error::permanent("invalid-config", message));
         if let Some(name) = settings
             .streams
@@ -131,7 +132,8 @@ impl<H: Redis + Log> Sink for StreamsSink<H> {
     }
 
     fn write<B: Batch>(&mut self, batch: &mut B, expected: Option<&str>, next: &str) -> Result {
-        let (info, mut is_repeat) = (batch.info(), false);
+        let info = batch.info();
+        let mut is_repeat = false;
         self.store.attempt(|store| {
             if std::mem::replace(&mut is_repeat, true) {
                 batch.rewind();
@@ -145,8 +147,10 @@ impl<H: Redis + Log> Sink for StreamsSink<H> {
                 prepare(&mut write, &self.context, &self.streams, info.upper)?;
             }
             let mut positions = Positions::default();
-            let (context, settings) = (&self.context, &self.context.config);
-            let (format, snapshot) = (settings.event_format, settings.snapshot);
+            let context = &self.context;
+            let settings = &self.context.config;
+            let format = settings.event_format;
+            let snapshot = settings.snapshot;
             let reader = EventReader::new(context, batch, (expected, next), format, snapshot);
             let result = append(&mut write, settings, &reader, batch, &mut positions)
                 .and_then(|()| write.commit(next, None));
@@ -196,7 +200,9 @@ fn prepare<H: Redis + Log>(
         })?;
     }
     // XADD trims only after it has appended, which a full server refuses.
-    if let Some(length) = settings.max_length.filter(|_| write.store.is_full()) {
+    if let Some(length) = settings.max_length
+        && write.store.is_full()
+    {
         let trim = |stream| {
             Command::new("XTRIM")
                 .arg(key(stream))

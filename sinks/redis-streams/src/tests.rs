@@ -124,7 +124,8 @@ fn each_format_with_previous_rows_has_its_fields() {
         )
         .remove(0)
     };
-    let (before, after) = (r#"{"id":7,"v":1}"#, r#"{"id":7,"v":2}"#);
+    let before = r#"{"id":7,"v":1}"#;
+    let after = r#"{"id":7,"v":2}"#;
     let fields = entry("before-after");
     let values = ["kind", "before", "after", "row", "changed"].map(|name| &fields[name]);
     assert_eq!(values, ["update", before, after, after, r#"["v"]"#]);

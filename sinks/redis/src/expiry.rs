@@ -157,7 +157,8 @@ pub(crate) fn rules(
         ..
     } in layouts
     {
-        let (name, column) = (&view.name, expiry.column_name(view));
+        let name = &view.name;
+        let column = expiry.column_name(view);
         let mut rule = stored.get(name).cloned();
         let applied = rule
             .as_ref()

@@ -61,7 +61,8 @@ pub(crate) fn layouts(
             .iter()
             .find(|other| !other.pattern.is_disjoint(&layout.pattern))
         {
-            let (a, b) = (&other.view.name, &layout.view.name);
+            let a = &other.view.name;
+            let b = &layout.view.name;
             return Err(invalid(format!(
                 "the keys of `{a}` and `{b}` could collide; give sink.views.{b}.key another prefix"
             )));
@@ -141,7 +142,7 @@ impl Layout {
         let codecs = view
             .columns
             .iter()
-            .map(|it| Codec::new(&view, it))
+            .map(|column| Codec::new(&view, column))
             .collect();
         Ok(Self {
             view,

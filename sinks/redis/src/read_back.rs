@@ -36,7 +36,8 @@ struct Position {
 
 impl<H: Redis + Log> ReadBack for RedisSink<H> {
     fn rows(&mut self, view: usize, after: Option<&[u8]>, max: u32) -> Result<Page> {
-        let (layout, max) = (&self.layouts[view], max.max(1) as usize);
+        let layout = &self.layouts[view];
+        let max = max.max(1) as usize;
         let mut position = after.map_or_else(
             || {
                 Ok(Position {
@@ -288,7 +289,8 @@ fn stored_values(
             let bytes = reply.into_bytes()?;
             let members: BTreeMap<String, &RawValue> = serde_json::from_slice(&bytes).ok()?;
             let value = |(name, json): (String, &RawValue)| {
-                let (column, json) = (column(name.as_bytes())?, json.get());
+                let column = column(name.as_bytes())?;
+                let json = json.get();
                 let codec = &layout.codecs[column];
                 Some(if codec.ty == ColumnType::Json {
                     plain(column, json.as_bytes())

@@ -211,7 +211,8 @@ fn check_existing_keys(
     candidate: &Candidate<'_>,
     claim: &Claim<'_>,
 ) -> Result<bool> {
-    let (pattern, mut is_vacant) = (candidate.pattern, true);
+    let pattern = candidate.pattern;
+    let mut is_vacant = true;
     let has_foreign_keys = any_key(store, pattern, |key| {
         is_vacant = false;
         !candidate.written.iter().any(|own| own.matches(key))

@@ -128,7 +128,9 @@ impl Queue for Settings {
                 body = body.replace(character, escape);
             }
         }
-        let (id, view, op) = (change.position, &change.view.name, change.op.name());
+        let id = change.position;
+        let view = &change.view.name;
+        let op = change.op.name();
         let key = &change.idempotency_key;
         let attributes = ["view", view, "op", op, "idempotency_key", key];
         let size = body.len() + attributes.map(str::len).iter().sum::<usize>() + 3 * "String".len();
@@ -143,7 +145,8 @@ impl Queue for Settings {
         } else {
             String::new()
         };
-        let (body, view) = (serde_json::to_string(&body)?, serde_json::to_string(view)?);
+        let body = serde_json::to_string(&body)?;
+        let view = serde_json::to_string(view)?;
         let string = r#""DataType":"String","StringValue""#;
         let entry = format!(
             r#"{{"Id":"{id}","MessageBody":{body},"MessageAttributes":{{"view":{{{string}:{view}}},"op":{{{string}:"{op}"}},"idempotency_key":{{{string}:"{key}"}}}}{fifo}}}"#

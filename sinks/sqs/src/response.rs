@@ -38,7 +38,12 @@ pub(crate) fn outcomes(response: &Response, positions: &[u64]) -> Outcomes {
                 retry_after_ms: None,
             };
             error.outcome()
-        } else if result.successful.iter().flatten().any(|it| is_own(&it)) {
+        } else if result
+            .successful
+            .iter()
+            .flatten()
+            .any(|entry| is_own(&entry))
+        {
             Outcome::Accepted
         } else {
             Outcome::Retry(Failure::new(

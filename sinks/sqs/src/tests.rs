@@ -51,10 +51,13 @@ impl Sqs {
     fn send(&self, request: &Request, fails: impl Fn(&Value) -> Option<&'static str>) -> Reply {
         self.requests.set(self.requests.get() + 1);
         let entries = entries(request);
-        let bodies = entries.iter().map(|it| it["MessageBody"].as_str().unwrap());
+        let bodies = entries
+            .iter()
+            .map(|entry| entry["MessageBody"].as_str().unwrap());
         assert!(bodies.map(str::len).sum::<usize>() <= MAX_BYTES);
         assert!((1..=10).contains(&entries.len()));
-        let (mut successful, mut failed) = (Vec::new(), Vec::new());
+        let mut successful = Vec::new();
+        let mut failed = Vec::new();
         for entry in entries {
             if let Some(code) = fails(&event(&entry)) {
                 let is_sender = code != "InternalError";
@@ -112,7 +115,8 @@ fn open<H: Fn(Request) -> Reply>(host: H) -> QueueSink<H, Settings> {
 /// Writes to a queue that accepts everything.
 fn sent(context: Context<Settings>, batch: &mut impl Batch) -> Sqs {
     let sqs = Sqs::default();
-    let (mut sink, _) = QueueSink::open(|it: Request| sqs.send(&it, |_| None), context).unwrap();
+    let (mut sink, _) =
+        QueueSink::open(|request: Request| sqs.send(&request, |_| None), context).unwrap();
     sink.write(batch, None, "next").unwrap();
     drop(sink);
     sqs
@@ -185,7 +189,8 @@ fn other_events_at_one_timestamp_keep_their_group_but_are_not_deduplicated() {
         first_entry(json!({}), snapshot),
         first_entry(json!({}), Recording(keys([7]), "green", BTreeSet::new())),
     ];
-    let distinct = |field: &str| BTreeSet::from_iter(entries.iter().map(|it| it[field].as_str()));
+    let distinct =
+        |field: &str| BTreeSet::from_iter(entries.iter().map(|entry| entry[field].as_str()));
     assert_eq!(distinct("MessageDeduplicationId").len(), 3);
     assert_eq!(distinct("MessageGroupId").len(), 1);
 }
@@ -229,7 +234,8 @@ fn each_format_has_the_previous_row() {
 fn only_the_first_snapshot_is_ignored() {
     for (committed, messages) in [(None, 0), (Some(1), 1)] {
         let mut batch = keys([7]);
-        (batch.info.snapshot_of, batch.info.committed) = (vec![0], committed);
+        batch.info.snapshot_of = vec![0];
+        batch.info.committed = committed;
         let sqs = sent(
             context(json!({ "snapshot": "ignore" }), &["id"]),
             &mut batch,
@@ -256,7 +262,8 @@ fn each_key_keeps_its_order_when_entries_and_requests_fail() {
     // More than the backlog holds.
     const ROWS: u64 = 1500;
     for key_count in [1, 7, 400] {
-        let (sqs, state) = (Sqs::default(), Cell::new(1_u64));
+        let sqs = Sqs::default();
+        let state = Cell::new(1_u64);
         let one_in = |n: u64| {
             state.set(state.get() * 48_271 % 0x7fff_ffff);
             state.get().is_multiple_of(n)
@@ -271,7 +278,8 @@ fn each_key_keeps_its_order_when_entries_and_requests_fail() {
             assert!(matches!(error, Error::Retryable(_)), "{error}");
             batch.rewind();
         }
-        let (mut found, mut expected) = (sqs.timestamps(), Vec::from_iter(0..ROWS));
+        let mut found = sqs.timestamps();
+        let mut expected = Vec::from_iter(0..ROWS);
         found.sort_by_key(|i| i % key_count);
         expected.sort_by_key(|i| i % key_count);
         assert_eq!(found, expected);
@@ -280,7 +288,8 @@ fn each_key_keeps_its_order_when_entries_and_requests_fail() {
 
 #[test]
 fn the_hosts_retry_sends_only_what_failed_and_a_new_batch_everything() {
-    let (sqs, is_down) = (Sqs::default(), Cell::new(true));
+    let sqs = Sqs::default();
+    let is_down = Cell::new(true);
     let fails =
         |event: &Value| (is_down.get() && event["timestamp"] == 1).then_some("InternalError");
     let mut sink = open(|request| sqs.send(&request, fails));
@@ -312,7 +321,7 @@ fn only_the_oversized_message_is_a_dead_letter() {
             assert!(request.body.len() < MAX_BYTES / 2);
             if entries(&request)
                 .iter()
-                .any(|it| it.to_string().len() > 4096)
+                .any(|entry| entry.to_string().len() > 4096)
             {
                 let reason = "Reason: Message must be shorter than 4096 bytes.";
                 return error(400, "InvalidParameterValue", reason);
@@ -407,7 +416,7 @@ fn the_diagnosis_sends_no_message_and_needs_only_the_permission_to_send() {
             if request
                 .headers
                 .iter()
-                .any(|it| it.1.ends_with("GetQueueAttributes"))
+                .any(|header| header.1.ends_with("GetQueueAttributes"))
             {
                 return look_up.clone();
             }
@@ -416,7 +425,8 @@ fn the_diagnosis_sends_no_message_and_needs_only_the_permission_to_send() {
         };
         open(host).diagnose().map(|warnings| warnings.len())
     };
-    let (found, denied) = (|| reply(200, &json!({})), error(400, "AccessDenied", ""));
+    let found = || reply(200, &json!({}));
+    let denied = error(400, "AccessDenied", "");
     assert_eq!(diagnose("EmptyBatchRequest", found()), Ok(0));
     assert_eq!(diagnose("EmptyBatchRequest", denied), Ok(1));
     assert!(diagnose("EmptyBatchRequest", error(400, "QueueDoesNotExist", "")).is_err());

@@ -11,17 +11,19 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
     /// none for the namespaces of tenants, or if the metadata cannot be read.
     pub(crate) fn added_settings(&self, view: usize) -> Vec<String> {
         let active = self.control.incarnations().active.swap_remove(view);
-        let Some(namespace) = active.filter(|_| self.template().is_none()) else {
+        if self.template().is_some() {
+            return Vec::new();
+        }
+        let Some(namespace) = active else {
             return Vec::new();
         };
-        let (table, metadata) = (
-            &self.tables[view],
-            self.client.metadata(&namespace).unwrap_or_default(),
-        );
+        let table = &self.tables[view];
+        let metadata = self.client.metadata(&namespace).unwrap_or_default();
         let wanted: Value = serde_json::from_str(&table.schema).unwrap_or_default();
         let mut added = Vec::new();
         for attribute in &table.attributes {
-            let (name, column) = (&attribute.name, &table.columns[attribute.column]);
+            let name = &attribute.name;
+            let column = &table.columns[attribute.column];
             for index in INDEXES
                 .into_iter()
                 .filter(|index| wanted[name][index].is_null())

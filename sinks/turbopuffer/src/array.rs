@@ -15,7 +15,9 @@ pub(crate) fn push(
     value: &str,
     out: &mut Vec<u8>,
 ) -> Result<(), InvalidValue> {
-    let (start, mut end, mut error) = (out.len(), out.len(), InvalidValue::NotFlat);
+    let start = out.len();
+    let mut end = out.len();
+    let mut error = InvalidValue::NotFlat;
     let written = ty.write_json_with(value, out, &mut |ty, value, out| {
         // More than one bracket or comma since the last element is a NULL or another dimension.
         if out.len() != end + 1 {

@@ -322,7 +322,8 @@ impl Config {
 
     /// `namespace` without its placeholder.
     pub(crate) fn base(&self) -> String {
-        template::parse(&self.namespace).map_or_else(|| self.namespace.clone(), |it| it.base)
+        template::parse(&self.namespace)
+            .map_or_else(|| self.namespace.clone(), |template| template.base)
     }
 
     pub(crate) fn control_namespace(&self) -> String {

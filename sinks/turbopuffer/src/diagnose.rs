@@ -19,12 +19,13 @@ impl<H: Http + Clock + Log> Diagnose for Turbopuffer<H> {
     fn diagnose(&mut self) -> Result<Vec<String>, Error> {
         self.check_template(|view| {
             let stored = StoredView::find(self.control.text(), &self.tables[view].view);
-            stored.is_some_and(|it| it.needs_snapshot)
+            stored.is_some_and(|stored| stored.needs_snapshot)
         })?;
         let prefix = self.names[0].prefix();
         // The prefix shows that the sink owns this name, and no snapshot gets it.
         let scratch = format!("{prefix}check");
-        let (mut findings, mut warnings) = (Findings::default(), Vec::new());
+        let mut findings = Findings::default();
+        let mut warnings = Vec::new();
         match self.add_refused_options(&scratch, &mut findings) {
             Ok(()) => {}
             Err(trouble) if trouble.is_forbidden() => warnings.push(format!(
@@ -117,7 +118,7 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
         schema.retain(|name, _| name == "id" || name == attribute || vector == **name);
         let has_vector = schema.values().any(|entry| entry.get("ann").is_some());
         let mut request = json!({ "create_namespace": true, "schema": schema });
-        if let Some(metric) = table.distance_metric.filter(|_| has_vector) {
+        if has_vector && let Some(metric) = table.distance_metric {
             request["distance_metric"] = json!(metric);
         }
         let delete = || self.client.delete(&[scratch.into()]);

@@ -152,7 +152,11 @@ pub(crate) fn patch(
 pub(crate) fn id(table: &Table, chunk: &Chunk, row: usize) -> Result<serde_json::Value, Error> {
     let mut out = Vec::new();
     let sound = ids::push_id(&table.id, chunk, row, &mut Vec::new(), &mut out);
-    let id = serde_json::from_slice(&out).ok().filter(|_| sound);
+    let id = if sound {
+        serde_json::from_slice(&out).ok()
+    } else {
+        None
+    };
     id.ok_or_else(|| mismatch(table))
 }
 
@@ -445,7 +449,8 @@ fn push_column(attribute: &Attribute, chunk: &Chunk, rows: &[u32], out: &mut Vec
             })
         }
         (Encoding::Array(element), Values::Texts(texts)) => {
-            let (ty, mut sound) = (&attribute.value_type, true);
+            let ty = &attribute.value_type;
+            let mut sound = true;
             push_values(column, rows, out, |row, out| {
                 sound &= array::push(ty, element, attribute.max_len, texts.get(row), out).is_ok();
             });

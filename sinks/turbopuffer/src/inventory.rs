@@ -67,11 +67,10 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
 
     /// Records a namespace before it is created, if a listing could not find it after a crash.
     pub(crate) fn record_loading(&mut self, name: &str) -> Result<(), Error> {
-        let Some(expected) = self
-            .control
-            .text()
-            .filter(|_| self.inventory.cannot_list.get())
-        else {
+        if !self.inventory.cannot_list.get() {
+            return Ok(());
+        }
+        let Some(expected) = self.control.text() else {
             return Ok(());
         };
         let known = self.control.incarnations();

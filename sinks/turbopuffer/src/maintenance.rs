@@ -31,11 +31,10 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
     /// Applies `pinning` to a namespace, once. A failure is only a warning, because searches still
     /// work.
     pub(crate) fn apply_pinning(&mut self, namespace: &str) {
-        let Some(pinning) = self
-            .config
-            .pinning
-            .filter(|_| !self.pinned.contains(namespace))
-        else {
+        if self.pinned.contains(namespace) {
+            return;
+        }
+        let Some(pinning) = self.config.pinning else {
             return;
         };
         match self.client.pin(namespace, pinning) {

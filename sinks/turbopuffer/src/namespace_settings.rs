@@ -84,13 +84,13 @@ pub(crate) fn not_applied(config: &Config, metadata: &Value) -> Vec<&'static str
     if config
         .encryption
         .as_ref()
-        .is_some_and(|it| it.key_name.as_deref() != key_name)
+        .is_some_and(|encryption| encryption.key_name.as_deref() != key_name)
     {
         settings.push("encryption");
     }
     if config
         .sharding
-        .is_some_and(|it| u64::from(it.num_shards.get()) != num_shards)
+        .is_some_and(|sharding| u64::from(sharding.num_shards.get()) != num_shards)
     {
         settings.push("sharding");
     }

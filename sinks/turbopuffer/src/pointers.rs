@@ -68,7 +68,7 @@ impl Pointers {
                 [only] => self.views.len() == 1 || only.name == *view,
                 _ => false,
             };
-            let single = stored.get(SINGLE).filter(|_| was_single);
+            let single = if was_single { stored.get(SINGLE) } else { None };
             single.or_else(|| stored.get(&qualified(view))).cloned()
         };
         let active = self.views.iter().map(active).collect();

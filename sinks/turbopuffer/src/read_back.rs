@@ -181,7 +181,10 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
         let (last, mut id): (String, Option<Value>) = cursor.unwrap_or_default();
         let page = self.registry().page(incarnation, &last, MAX_TENANTS)?;
         let unfinished = id.is_some().then_some(last.as_str());
-        let created = page.iter().filter(|it| it.created).map(|it| it.tenant());
+        let created = page
+            .iter()
+            .filter(|entry| entry.created)
+            .map(|entry| entry.tenant());
         let mut documents = Vec::new();
         for tenant in unfinished.into_iter().chain(created) {
             let namespace = template::namespace(incarnation, tenant);
@@ -243,7 +246,7 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
         let embeddings = table
             .transforms
             .iter()
-            .map(|it| it.settings.attribute.as_str());
+            .map(|transform| transform.settings.attribute.as_str());
         let excluded: Vec<&str> = unused
             .map(|a| a.name.as_str())
             .chain(embeddings)
@@ -272,14 +275,19 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
             }
             Err(trouble) => return Err(trouble.of_idempotent()),
         };
-        let (found, schema) = (found.rows, serde_json::from_str(&table.schema)?);
+        let found = found.rows;
+        let schema = serde_json::from_str(&table.schema)?;
         let positions = Positions::new(table, &found);
         let marker = Marker::new(&found, &schema, max_timestamp);
         let last = found
             .documents
             .last()
             .and_then(|document| document.get(positions.id));
-        let next = last.filter(|_| found.documents.len() >= limit).cloned();
+        let next = if found.documents.len() >= limit {
+            last.cloned()
+        } else {
+            None
+        };
         let rows = found.documents.into_iter().map(|document| {
             let id = document.get(positions.id).cloned().unwrap_or_default();
             let mut extra = marker.marks(&document);
@@ -368,7 +376,11 @@ fn row(table: &Table, positions: &Positions, mut document: Document) -> Row {
         .and_then(Value::as_u64)
         .unwrap_or(0);
     for (index, attribute) in table.attributes.iter().enumerate() {
-        let position = |columns: &[usize]| columns.iter().position(|it| *it == attribute.column);
+        let position = |columns: &[usize]| {
+            columns
+                .iter()
+                .position(|candidate| *candidate == attribute.column)
+        };
         let is_empty =
             position(&table.embedded_columns).is_some_and(|bit| empty_texts >> bit & 1 == 1);
         let exact_number = document
@@ -378,7 +390,9 @@ fn row(table: &Table, positions: &Positions, mut document: Document) -> Row {
             .or_else(|| document.take(positions.attributes[index]))
             .or(is_empty.then(|| json!("")))
             .unwrap_or_default();
-        if let Some(position) = position(&table.key).filter(|_| attribute.is_lossy()) {
+        if let Some(position) = position(&table.key)
+            && attribute.is_lossy()
+        {
             let string = |position| document.get(position).and_then(Value::as_str);
             let id = string(positions.exact_key).or(string(positions.id));
             row[attribute.column].get_or_insert(
@@ -396,9 +410,11 @@ fn row(table: &Table, positions: &Positions, mut document: Document) -> Row {
 }
 
 fn cell(attribute: &Attribute, stored: Value) -> Cell {
-    let json = stored
-        .as_str()
-        .filter(|_| attribute.encoding == Encoding::JsonText);
+    let json = if attribute.encoding == Encoding::JsonText {
+        stored.as_str()
+    } else {
+        None
+    };
     match json.map(serde_json::from_str) {
         Some(Ok(json)) => Cell::Json(json),
         Some(Err(_)) => Cell::Value(invalid_text(&stored)),
@@ -433,7 +449,9 @@ fn of_column(encoding: Encoding, ty: &Type, stored: Value) -> Value {
                 json!(format!("{millis:.23}{}", if has_zone { "+00" } else { "" }))
             }
             (Encoding::Midnight, Value::String(iso)) => match iso.split_once('T') {
-                Some((date, time)) if time.chars().all(|it| "0:.Z".contains(it)) => json!(date),
+                Some((date, time)) if time.chars().all(|character| "0:.Z".contains(character)) => {
+                    json!(date)
+                }
                 _ => stored,
             },
             (Encoding::Array(_) | Encoding::Vector { .. }, Value::Array(items)) => {

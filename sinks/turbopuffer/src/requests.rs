@@ -142,10 +142,12 @@ fn route<H: Http + Clock + Log, B: Batch>(
 ) -> Result<(), Unsent> {
     let sink = writes.sink;
     let view = chunk.view();
-    let (table, sources) = (&sink.tables[view], &sink.vector_sources[view]);
+    let table = &sink.tables[view];
+    let sources = &sink.vector_sources[view];
     let chunk = Rc::new(chunk);
     let incarnation = writes.places[view].as_ref().ok_or(Unsent::Missing(view))?;
-    let (vectors, is_new) = (Rc::new(vectors), incarnation.is_new);
+    let vectors = Rc::new(vectors);
+    let is_new = incarnation.is_new;
     let input = |name| {
         Rc::new(Input {
             chunk: chunk.clone(),
@@ -172,12 +174,14 @@ fn route<H: Http + Clock + Log, B: Batch>(
         }
         for (tenant, rows) in page {
             let mut namespaces = Vec::new();
-            for source in sources.iter().filter(|_| is_new) {
-                namespaces.push(if sink.is_routed(source)? {
-                    template::namespace(source, tenant)
-                } else {
-                    source.clone()
-                });
+            if is_new {
+                for source in sources.iter() {
+                    namespaces.push(if sink.is_routed(source)? {
+                        template::namespace(source, tenant)
+                    } else {
+                        source.clone()
+                    });
+                }
             }
             let input = input(template::namespace(&incarnation.name, tenant));
             send_rows(writes, table, &input, rows, &namespaces, batch)?;

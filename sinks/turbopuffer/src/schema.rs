@@ -193,7 +193,8 @@ fn table(config: &Config, view: &View) -> Result<Table, Findings> {
     schema.insert("deleted".into(), json!("bool"));
     schema.insert("written_at".into(), json!("uint"));
 
-    let (mut placeholders, mut options) = (Vec::new(), Vec::new());
+    let mut placeholders = Vec::new();
+    let mut options = Vec::new();
     let mut attributes: Vec<Attribute> = Vec::with_capacity(view.columns.len());
     let mut add_column = |index: usize, column: &Column| {
         let setting = Setting { view, column };
@@ -323,7 +324,8 @@ fn table(config: &Config, view: &View) -> Result<Table, Findings> {
     if !transforms.is_empty() {
         let hash = Map::from_iter([(SOURCE_HASH.into(), json!("string"))]);
         let made = transforms.iter().map(|t| {
-            let (name, vector) = (&t.settings.attribute, transform::vector(t));
+            let name = &t.settings.attribute;
+            let vector = transform::vector(t);
             placeholders.push((name.clone(), vector.placeholder()));
             Ok((name.clone(), vector.schema(name)?))
         });
@@ -367,7 +369,8 @@ fn table(config: &Config, view: &View) -> Result<Table, Findings> {
     let of_transforms = transforms
         .iter()
         .filter_map(|t| config.schema.get_key_value(&t.settings.attribute));
-    let (mut customized, mut overridden_embeds) = (BTreeSet::new(), Vec::new());
+    let mut customized = BTreeSet::new();
+    let mut overridden_embeds = Vec::new();
     for (name, own) in options
         .into_iter()
         .chain(of_transforms.map(|(name, own)| (name.clone(), own)))
@@ -402,8 +405,11 @@ fn table(config: &Config, view: &View) -> Result<Table, Findings> {
     let rounds_key = attributes
         .iter()
         .any(|a| a.is_lossy() && view.key.contains(&a.column));
-    let exact_key = TextKey::new(view, &view.key, MAX_VALUE_LEN)
-        .filter(|_| rounds_key && id_type == "string" && !schema.contains_key(EXACT_KEY));
+    let exact_key = if rounds_key && id_type == "string" && !schema.contains_key(EXACT_KEY) {
+        TextKey::new(view, &view.key, MAX_VALUE_LEN)
+    } else {
+        None
+    };
     if exact_key.is_some() {
         schema.insert(
             EXACT_KEY.into(),
@@ -432,7 +438,8 @@ fn table(config: &Config, view: &View) -> Result<Table, Findings> {
         ))
         .into());
     }
-    let tenant_column = template::parse(&config.namespace).and_then(|it| it.column_of(view).ok());
+    let tenant_column =
+        template::parse(&config.namespace).and_then(|template| template.column_of(view).ok());
     Ok(Table {
         distance_metric: (!placeholders.is_empty()).then_some(config.distance_metric),
         placeholders,
@@ -440,7 +447,7 @@ fn table(config: &Config, view: &View) -> Result<Table, Findings> {
         row_limit: RowLimit::new(&[]),
         embedded_row_limit: RowLimit::new(&transforms),
         tenant_column,
-        tenant_type: tenant_column.and_then(|it| TenantType::of(&view.columns[it].ty)),
+        tenant_type: tenant_column.and_then(|column| TenantType::of(&view.columns[column].ty)),
         transforms,
         view: view.name.clone(),
         columns: view.columns.iter().map(|c| c.name.clone()).collect(),

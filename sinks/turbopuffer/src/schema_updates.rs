@@ -234,8 +234,13 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
         let stored = StoredView::all(self.control.text());
         let views = self.tables.iter().zip(self.control.incarnations().active);
         views.filter_map(move |(table, active)| {
-            let is_replaced = |it: &StoredView| it.name == table.view && it.needs_snapshot;
-            Some((table, active?)).filter(|_| !stored.iter().any(is_replaced))
+            let is_replaced =
+                |stored: &StoredView| stored.name == table.view && stored.needs_snapshot;
+            if stored.iter().any(is_replaced) {
+                None
+            } else {
+                Some((table, active?))
+            }
         })
     }
 
@@ -292,11 +297,12 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
         if !self.set_progress(incarnation, &progress)? {
             return Ok(false);
         }
-        let (client, host) = (&self.client, self.client.host());
+        let client = &self.client;
+        let host = self.client.host();
         let limit = (self.config.requests_in_flight as usize * ROUNDS_PER_PAGE).min(PAGE);
         let page = self.registry().page(incarnation, &after, limit)?;
         // A namespace that is not marked as created may exist too.
-        let tenants = Vec::from_iter(page.iter().map(|it| it.tenant()));
+        let tenants = Vec::from_iter(page.iter().map(|entry| entry.tenant()));
         let name = |tenant: &str| template::namespace(incarnation, tenant);
         let start = |tenant: &&str| client.start_declare(&name(tenant), table);
         // Whether each tenant has rejected the schema. A map, because throttled requests finish out
@@ -360,10 +366,8 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
 
     /// Returns false if another worker has changed the record, which is then cleared.
     fn set_progress(&self, incarnation: &str, progress: &Progress) -> Result<bool, Error> {
-        let (before, next) = (
-            self.stored_progress(incarnation)?,
-            serde_json::to_string(progress)?,
-        );
+        let before = self.stored_progress(incarnation)?;
+        let next = serde_json::to_string(progress)?;
         if before.as_ref() == Some(&next) {
             return Ok(true);
         }

@@ -80,7 +80,8 @@ pub(crate) fn screened<B: Batch>(
         screen_attribute(attribute, chunk, &mut refusals, &mut vectors);
     }
     if refusals.is_empty() {
-        let (accepted, keyed) = ((0..chunk.len() as u32).collect(), Vec::new());
+        let accepted = (0..chunk.len() as u32).collect();
+        let keyed = Vec::new();
         return Ok((Selection { accepted, keyed }, vectors));
     }
     refusals.sort_by_key(|refusal| refusal.row);
@@ -199,7 +200,8 @@ fn screen_attribute(
             ),
         ),
         (Encoding::Array(element), Values::Texts(texts)) => {
-            let (ty, max_len) = (&attribute.value_type, attribute.max_len);
+            let ty = &attribute.value_type;
+            let max_len = attribute.max_len;
             for row in (0..chunk.len()).filter(|&row| !column.is_null(row)) {
                 scratch.clear();
                 if let Err(invalid) =

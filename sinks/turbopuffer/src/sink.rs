@@ -79,7 +79,8 @@ impl<H: Http + Clock + Log> Sink for Turbopuffer<H> {
         let unroutable = views
             .iter()
             .find_map(|view| template.as_ref()?.column_of(view).err());
-        let (client, mut findings) = (Client::new(host, &config)?, Findings::default());
+        let client = Client::new(host, &config)?;
+        let mut findings = Findings::default();
         config.warn_of_unknown_options(client.host());
         let tables = schema::tables(&config, &views, &mut findings);
         findings.refuse(client.host())?;
@@ -145,10 +146,8 @@ impl<H: Http + Clock + Log> Sink for Turbopuffer<H> {
         next: &str,
     ) -> Result<(), Error> {
         let info = batch.info();
-        if let Some(error) = self
-            .lost_source
-            .as_ref()
-            .filter(|_| info.upper > info.lower)
+        if let Some(error) = self.lost_source.as_ref()
+            && info.upper > info.lower
         {
             return Err(error.clone());
         }
@@ -163,7 +162,8 @@ impl<H: Http + Clock + Log> Sink for Turbopuffer<H> {
             template::detect_padding(table, next);
         }
         self.epoch = info.epoch;
-        let (host, known) = (self.client.host(), self.control.incarnations());
+        let host = self.client.host();
+        let known = self.control.incarnations();
         for (attribute, namespace) in self.document.pointers.stored() {
             if !known.is_active(&namespace) {
                 let message = "a view was removed: the control document no longer names its namespace, \

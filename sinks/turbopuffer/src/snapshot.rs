@@ -35,7 +35,8 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
     /// Deletes what earlier workers left of their snapshots, and returns the namespaces whose embeddings
     /// can be reused. Maintenance runs only after a commit, which a worker in a crash loop never reaches.
     pub(crate) fn prepare_snapshot(&self, view: usize) -> Result<Vec<String>, Error> {
-        let (names, known) = (&self.names[view], self.control.incarnations());
+        let names = &self.names[view];
+        let known = self.control.incarnations();
         self.registry().refresh()?;
         let mut others = match self.own_namespaces(names) {
             // Cleaning up must not prevent a snapshot.
@@ -103,17 +104,22 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
     ) -> Result<(), Unsent> {
         let loaded = places.iter().flatten().filter(|place| place.is_new);
         let names = Vec::from_iter(loaded.map(|place| place.name.as_str())).join(",");
-        let (host, fields) = (self.client.host(), [("namespace", names.as_str())]);
+        let host = self.client.host();
+        let fields = [("namespace", names.as_str())];
         let mut awaited = Vec::new();
         for (view, loads) in loads.into_iter().enumerate() {
             let mut loads = Vec::from_iter(loads);
             loads.sort_by_key(|(_, load)| Reverse(load.rows));
             awaited.extend(loads.into_iter().take(MAX_AWAITED).map(|load| (view, load)));
         }
-        let (mut backlog, mut changed_ms, mut quiet_since_ms) = (u64::MAX, 0, None);
-        let (started_ns, mut waited_ms) = (host.monotonic_ns(), 0);
+        let mut backlog = u64::MAX;
+        let mut changed_ms = 0;
+        let mut quiet_since_ms = None;
+        let started_ns = host.monotonic_ns();
+        let mut waited_ms = 0;
         'polls: while waited_ms < MAX_INDEX_WAIT_MS {
-            let (mut unindexed, mut required_ms) = (None, 0);
+            let mut unindexed = None;
+            let mut required_ms = 0;
             for (view, (namespace, load)) in &awaited {
                 let read = || self.client.metadata(namespace);
                 let response = if self.is_long_snapshot {
@@ -151,7 +157,8 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
                 }
                 quiet_since_ms = None;
                 if bytes != backlog {
-                    (backlog, changed_ms) = (bytes, waited_ms);
+                    backlog = bytes;
+                    changed_ms = waited_ms;
                 } else if bytes <= SEARCHABLE_BACKLOG_BYTES
                     && waited_ms - changed_ms >= MAX_INDEX_STALL_MS
                 {

@@ -43,7 +43,10 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
             return Err(error.clone());
         }
         for (view, active) in self.control.incarnations().active.iter().enumerate() {
-            let Some(active) = active.as_ref().filter(|_| !is_reloaded(view)) else {
+            if is_reloaded(view) {
+                continue;
+            }
+            let Some(active) = active.as_ref() else {
                 continue;
             };
             let stored = self.registry().template_of(active)?;
@@ -60,7 +63,9 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
             if stored.as_deref() != self.template() {
                 // A stale worker may have found no template because its incarnation was deleted.
                 self.confirm_active(active)?;
-                let layout = stored.map_or("a single namespace".into(), |it| format!("`{it}`"));
+                let layout = stored.map_or("a single namespace".into(), |template| {
+                    format!("`{template}`")
+                });
                 return Err(Error::permanent(
                     "settings-changed",
                     format!(

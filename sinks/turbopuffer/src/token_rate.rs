@@ -42,7 +42,8 @@ impl TokenRate {
         let Some(per_minute) = self.per_minute.map(u64::from) else {
             return (rows.len(), 0);
         };
-        let (mut count, mut spent) = (0, 0);
+        let mut count = 0;
+        let mut spent = 0;
         while count < rows.len() && spent * 60 < per_minute {
             spent += tokens(table, chunk, rows[count]);
             count += 1;

@@ -107,9 +107,11 @@ impl Mapping {
         typed: Option<&Type>,
         configured: Option<AttributeType>,
     ) -> Result<Self, AttributeType> {
-        let element = typed
-            .and_then(element_type)
-            .filter(|_| configured != Some(AttributeType::String));
+        let element = if configured == Some(AttributeType::String) {
+            None
+        } else {
+            typed.and_then(element_type)
+        };
         let scalar = element.as_ref().unwrap_or(column);
         let (exact, may_be_long) = usual(scalar);
         let ty = configured.unwrap_or(match scalar {

@@ -88,7 +88,8 @@ pub(crate) fn sparse(ty: &Type, text: &str) -> Option<Value> {
 #[inline(never)]
 pub(crate) fn parsed(text: &str, dimensions: usize) -> Option<Vec<[u8; 4]>> {
     let mut rest = text.strip_prefix('{')?.strip_suffix('}')?.as_bytes();
-    let (mut numbers, mut count) = (vec![[0; 4]; dimensions], 0);
+    let mut numbers = vec![[0; 4]; dimensions];
+    let mut count = 0;
     while !rest.is_empty() {
         #[cfg(target_feature = "simd128")]
         {
@@ -182,9 +183,12 @@ mod tests {
             for (sign, end) in ends.into_iter().flat_map(|end| [("", end), ("-", end)]) {
                 let text = format!("{sign}{text}");
                 let found = parse_f32(format!("{text}{end}").as_bytes());
-                let expected = text.parse().ok().map(|it: f32| (it.to_bits(), text.len()));
+                let expected = text
+                    .parse()
+                    .ok()
+                    .map(|number: f32| (number.to_bits(), text.len()));
                 assert_eq!(
-                    found.map(|(it, len)| (it.to_bits(), len)),
+                    found.map(|(number, len)| (number.to_bits(), len)),
                     expected,
                     "{text}"
                 );

@@ -39,7 +39,9 @@ impl<'a> Change<'a> {
     /// The keys are pinned by `conformance/fixtures/vectors/keys.json`.
     pub fn new(row: &TypedRow, id: RowId, sink_id: &str, reader: &EventReader<'a>) -> Result<Self> {
         let (view, state) = reader.view(row)?;
-        let (sink, name, key) = (quoted(sink_id), quoted(&view.name), row.key(view)?);
+        let sink = quoted(sink_id);
+        let name = quoted(&view.name);
+        let key = row.key(view)?;
         let correlation_key = digest(&format!("[{sink},{name},{key}]")).into();
         let idempotency_key = row.idempotency_key(sink_id, view, state.is_snapshot)?;
         let inner = reader.change_with_keys(row, key, idempotency_key)?;
@@ -134,7 +136,10 @@ impl<'a> Change<'a> {
     /// The variables of a body, which have the names of the default event.
     pub fn variables(&self, row: &Rc<Object>) -> Object {
         let rows = self.transition.iter().flat_map(|transition| {
-            let before = transition.before.as_ref().and_then(|it| self.object(it));
+            let before = transition
+                .before
+                .as_ref()
+                .and_then(|before| self.object(before));
             let after = (self.op == Op::Put).then(|| row.clone());
             [("before", before), ("after", after)]
                 .map(|(name, row)| (name, row.map_or(Value::Null, Value::Object)))
@@ -186,7 +191,7 @@ impl<'a> Change<'a> {
         let is_typed = |column| {
             self.view
                 .value_type(column)
-                .is_some_and(|it| it.differs_from_text())
+                .is_some_and(|value_type| value_type.differs_from_text())
         };
         let typed = columns.zip(values).filter(|(column, _)| is_typed(*column));
         let key: BTreeMap<_, _> = typed.map(|(column, text)| (&*column.name, text)).collect();

@@ -169,7 +169,8 @@ impl Config {
                  it or sink.event_format",
             ));
         }
-        let has_body = self.body.is_some() || self.delete.iter().any(|it| it.body.is_some());
+        let has_body =
+            self.body.is_some() || self.delete.iter().any(|delete| delete.body.is_some());
         if has_body && self.event_format.is_envelope() {
             return Err(wrong_setting(
                 "sink.event_format defines the whole body: remove the body template, or set \

@@ -141,7 +141,8 @@ impl Endpoint {
             return Ok(());
         };
         let text = body.render_example(&change.variables(row), clock)?;
-        let (setting, length) = (&body.setting, text.chars().count());
+        let setting = &body.setting;
+        let length = text.chars().count();
         if length > self.max_bytes {
             return Err(wrong_template(format!(
                 "{setting} produces {length} characters, more than sink.max_bytes"
@@ -160,7 +161,8 @@ impl Endpoint {
     /// Refuses a URL that needs more than the key, which is all that a deletion has.
     pub fn check_deletion_url(&self, view: &View, clock: &dyn Clock) -> Result {
         let change = Change::example(view, Op::Delete, false);
-        let (whole, deleted) = (example_row(view, false), example_row(view, true));
+        let whole = example_row(view, false);
+        let deleted = example_row(view, true);
         let intended = self.url.render_example(&change.variables(&whole), clock)?;
         let key = key_names(view);
         let read = whole.take_reads().into_iter().map(|(name, _)| name);
@@ -367,7 +369,11 @@ impl Endpoint {
         {
             let example = example_row(change.view, false);
             let filled = Object::new(row.iter().map(|(name, value)| {
-                let substitute = example.get(name).filter(|_| names.contains(&name));
+                let substitute = if names.contains(&name) {
+                    example.get(name)
+                } else {
+                    None
+                };
                 (name, substitute.unwrap_or(value).clone())
             }));
             if actual.hides_blank(&render(&filled.into())?, self.method) {

@@ -46,7 +46,8 @@ pub(crate) struct DateTime {
 impl DateTime {
     pub fn new(unix_ms: f64) -> Option<Self> {
         let unix_ms = (unix_ms.abs() <= MAX_MS).then_some(unix_ms as i64)?;
-        let (days, ms) = (unix_ms.div_euclid(DAY_MS), unix_ms.rem_euclid(DAY_MS));
+        let days = unix_ms.div_euclid(DAY_MS);
+        let ms = unix_ms.rem_euclid(DAY_MS);
         let (year, month, day) = civil_from_days(days);
         Some(Self {
             days,
@@ -119,7 +120,8 @@ fn number(text: &str, max: u32) -> Option<i64> {
 }
 
 fn parse_date(text: &str) -> Option<i64> {
-    let (mut numbers, mut named_month) = (Vec::new(), None);
+    let mut numbers = Vec::new();
+    let mut named_month = None;
     for word in text
         .split([' ', ',', '-', '/', '.'])
         .filter(|word| !word.is_empty())
@@ -157,7 +159,9 @@ fn parse_time(text: &str) -> Option<i64> {
     let (clock, fraction) = clock.split_once('.').unwrap_or((clock, ""));
     let mut fields = clock.splitn(3, ':');
     let mut field = |max| number(fields.next().unwrap_or("0"), max);
-    let (mut hour, mut minute, second) = (field(24)?, field(59)?, field(59)?);
+    let mut hour = field(24)?;
+    let mut minute = field(59)?;
+    let second = field(59)?;
     let (words, offset) = suffix.split_at(suffix.find(['+', '-']).unwrap_or(suffix.len()));
     for word in words.split_whitespace() {
         hour = match word {

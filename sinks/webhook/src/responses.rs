@@ -11,7 +11,11 @@ pub(crate) enum Statuses {
 }
 
 fn configured(config: &Config, key: &str, op: Op) -> Option<Action> {
-    let overrides = config.delete.as_ref().filter(|_| op == Op::Delete);
+    let overrides = if op == Op::Delete {
+        config.delete.as_ref()
+    } else {
+        None
+    };
     overrides
         .and_then(|delete| delete.statuses.get(key))
         .or(config.statuses.get(key))
@@ -82,11 +86,10 @@ pub(crate) fn statuses(config: &Config, response: &Response, events: usize) -> R
     let body = String::from_utf8_lossy(&response.body);
     let document = serde_json::from_str(body.trim_start_matches('\u{feff}')).unwrap_or_default();
     let status = corrected(config, response.status, &document);
-    let Some(rule) = config
-        .results
-        .as_ref()
-        .filter(|_| action(config, status, Op::Put) == Action::Done)
-    else {
+    if action(config, status, Op::Put) != Action::Done {
+        return Ok(Statuses::Whole(status));
+    }
+    let Some(rule) = config.results.as_ref() else {
         return Ok(Statuses::Whole(status));
     };
     let mismatch = |setting: &str, pointer: &str, expected: &str| {

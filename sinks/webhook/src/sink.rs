@@ -42,8 +42,11 @@ impl<H: Http + Clock + Log> Sink for Webhook<H> {
         let config = &context.config;
         config.validate(&context.views)?;
         let mut views = context.views.iter();
-        let is_typed =
-            views.any(|view| view.columns.iter().any(|it| view.value_type(it).is_some()));
+        let is_typed = views.any(|view| {
+            view.columns
+                .iter()
+                .any(|column| view.value_type(column).is_some())
+        });
         let endpoint = Endpoint::new("sink", config, &DeleteOverrides::default(), is_typed)?;
         let delete_endpoint = config
             .delete
@@ -89,7 +92,8 @@ impl<H: Http + Clock + Log> Sink for Webhook<H> {
 
     fn write<B: Batch>(&mut self, batch: &mut B, expected: Option<&str>, next: &str) -> Result {
         let config = &self.context.config;
-        let (format, checkpoints) = (config.event_format, (expected, next));
+        let format = config.event_format;
+        let checkpoints = (expected, next);
         let mut reader =
             EventReader::new(&self.context, batch, checkpoints, format, config.snapshot);
         let is_ignored = |change: &Change| {
@@ -109,7 +113,9 @@ impl<H: Http + Clock + Log> Sink for Webhook<H> {
                     continue;
                 }
                 let mut change = Change::new(&row, id, &self.context.sink_id, &reader)?;
-                if let Some(when) = self.when.as_ref().filter(|_| !is_ignored(&change)) {
+                if let Some(when) = self.when.as_ref()
+                    && !is_ignored(&change)
+                {
                     match when.holds(&change, &self.host) {
                         Ok(holds) => change.is_ignored = !holds,
                         Err(rejection) => {
@@ -156,7 +162,11 @@ impl<H: Http + Clock + Log> Diagnose for Webhook<H> {
         let config = &self.context.config;
         // Without a body of its own, `[sink.delete]` would repeat the warning about `sink.body`.
         let has_delete_body = config.delete.iter().any(|delete| delete.body.is_some());
-        let deletes = self.delete_endpoint.iter().filter(|_| has_delete_body);
+        let deletes = if has_delete_body {
+            self.delete_endpoint.as_ref()
+        } else {
+            None
+        };
         let bodies = [&self.endpoint].into_iter().chain(deletes);
         Ok(bodies.filter_map(Endpoint::warning).collect())
     }

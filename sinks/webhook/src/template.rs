@@ -86,7 +86,8 @@ impl Template {
 
     /// Warns of the filter `json` in the place of a JSON value, whose result is encoded a second time.
     pub fn double_encoding_warning(&self) -> Option<String> {
-        let (mut in_string, mut is_found) = (false, false);
+        let mut in_string = false;
+        let mut is_found = false;
         for node in &self.nodes {
             node.visit(&mut |node| match node {
                 Node::Text(text) => in_string ^= has_odd_quotes(text),
@@ -179,7 +180,8 @@ fn text_of(value: &Value) -> Cow<'_, str> {
 
 /// Whether a JSON string begins in this text without ending there, or the reverse.
 fn has_odd_quotes(text: &str) -> bool {
-    let (mut is_odd, mut is_escaped) = (false, false);
+    let mut is_odd = false;
+    let mut is_escaped = false;
     for byte in text.bytes() {
         is_odd ^= byte == b'"' && !is_escaped;
         is_escaped = byte == b'\\' && !is_escaped;

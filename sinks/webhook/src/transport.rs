@@ -92,7 +92,8 @@ impl<'a, H: Clock + Log> Transport for WebhookTransport<'a, H> {
     }
 
     fn verdict(&mut self, events: &[Event], response: &Response) -> Result<Verdict> {
-        let (config, first_op) = (self.config, events[0].change.op);
+        let config = self.config;
+        let first_op = events[0].change.op;
         let statuses = match responses::statuses(config, response, events.len())? {
             Statuses::Whole(status)
                 if events.len() > 1 && responses::splits(config, status, first_op) =>
@@ -110,7 +111,8 @@ impl<'a, H: Clock + Log> Transport for WebhookTransport<'a, H> {
             Statuses::Whole(status) => vec![status; events.len()],
             Statuses::PerEvent(statuses) => statuses,
         };
-        let (mut outcomes, mut is_throttled) = (Vec::new(), false);
+        let mut outcomes = Vec::new();
+        let mut is_throttled = false;
         for (event, status) in events.iter().zip(statuses) {
             let action = responses::action(config, status, event.change.op);
             let failure = || {
@@ -137,7 +139,8 @@ impl<'a, H: Clock + Log> Transport for WebhookTransport<'a, H> {
     }
 
     fn rejection(&self, events: &[Event], error: &HttpError) -> Option<Failure> {
-        let (change, endpoint) = (&events[0].change, events[0].endpoint);
+        let change = &events[0].change;
+        let endpoint = events[0].endpoint;
         let is_caused_by_row = match error {
             HttpError::Invalid(_) => !endpoint.is_constant(),
             HttpError::Denied(_) => endpoint.has_ambiguous_url(change, self.host),

@@ -88,7 +88,8 @@ impl RenderedUrl {
             })
             .replace(is_filler, "")
         };
-        let (part, whole) = (name(&self.url), name(&filled.url));
+        let part = name(&self.url);
+        let whole = name(&filled.url);
         let mut remaining = whole.chars();
         part != whole && part.chars().all(|wanted| remaining.any(|c| c == wanted))
     }

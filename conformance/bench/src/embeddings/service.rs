@@ -37,14 +37,16 @@ impl Service {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let url = format!("http://{}", listener.local_addr()?);
         let vectors: Arc<[String]> = (0..VECTORS).map(|seed| vector(seed, DIMENSIONS)).collect();
-        let (mut task, requests) = (JoinSet::new(), Arc::<AtomicU64>::default());
+        let mut task = JoinSet::new();
+        let requests = Arc::<AtomicU64>::default();
         let counter = requests.clone();
         task.spawn(async move {
             let mut connections = JoinSet::new();
             while let Ok((stream, _)) = listener.accept().await {
                 // Without it, responses are only later.
                 let _ = stream.set_nodelay(true);
-                let (vectors, counter) = (vectors.clone(), counter.clone());
+                let vectors = vectors.clone();
+                let counter = counter.clone();
                 let service = service_fn(move |request| {
                     counter.fetch_add(1, Relaxed);
                     respond(request, vectors.clone())
@@ -89,7 +91,8 @@ async fn respond(
         .map(|(index, vector)| {
             format!(r#"{{"object":"embedding","index":{index},"embedding":{vector}}}"#)
         });
-    let (model, data) = (json!(body["model"]), Vec::from_iter(items).join(","));
+    let model = json!(body["model"]);
+    let data = Vec::from_iter(items).join(",");
     let body = format!(r#"{{"object":"list","model":{model},"data":[{data}]}}"#);
     tokio::time::sleep_until(due).await;
     Ok(Response::new(body.into()))

@@ -18,7 +18,8 @@ const MANY_COMMITS: &str = "commit.max_bytes = \"1MiB\"";
 
 /// Measures all contenders with both sizes of commits, and prints a table for each.
 pub async fn measure(arguments: &Arguments, target: &Target) -> anyhow::Result<()> {
-    let (commits, changes) = (arguments.commits, arguments.changes);
+    let commits = arguments.commits;
+    let changes = arguments.changes;
     println!(
         "\n{commits} commits in a table of {ROWS} rows, each with {changes} changes: 3/5 updates, \
          1/5 inserts, 1/5 deletes"
@@ -48,13 +49,15 @@ async fn measure_with(
     }
     let mut counts = Vec::new();
     for (round, is_counted) in arguments.lineup.rounds().enumerate() {
-        let (mut sinks, mut expected) = (BTreeMap::new(), None);
+        let mut sinks = BTreeMap::new();
+        let mut expected = None;
         for at in rotated(programs.len(), round) {
             sinks.insert(at, sink(arguments, &programs[at], target, setting).await?);
             let digest = target.digest(TABLE).await?;
             ensure!(*expected.get_or_insert(digest.clone()) == digest, DIFFERENT);
         }
-        let (own, expected) = (&sinks[&0], expected.unwrap_or_default());
+        let own = &sinks[&0];
+        let expected = expected.unwrap_or_default();
         let mut runs = Vec::from_iter(sinks.values().map(|sink| sink.run));
 
         let subscribe = format!(

@@ -41,7 +41,8 @@ pub async fn measure(program: &Program, rows: u64) -> Result<()> {
     worker.stop().await?;
 
     let mut worker = probe.start(program, "verify.interval = '24h'").await?;
-    let (started, mut busy) = (Instant::now(), Vec::new());
+    let started = Instant::now();
+    let mut busy = Vec::new();
     let result = loop {
         busy.push(probe.commit(&mut worker).await?);
         if let Some(result) = probe.verification()? {

@@ -46,7 +46,8 @@ struct Step {
 
 /// Measures a snapshot and both steps of a reload, and prints a table for each build.
 pub async fn measure(arguments: &Arguments) -> Result<()> {
-    let (target, rows) = (Target::start().await?, arguments.rows);
+    let target = Target::start().await?;
+    let rows = arguments.rows;
     let programs = arguments.built.programs(&arguments.lineup);
     let rounds = arguments.lineup.take_turns(&programs, async |program| {
         reload(program, &target, rows).await
@@ -121,8 +122,9 @@ async fn reload(program: &Program, target: &Target, rows: u64) -> Result<Vec<Ste
             let changes = (0..rows).map(|id| (row(id, version), diff));
             time = control.apply(TABLE, changes.collect())?;
         }
-        let (before, simulator, earlier_scans) =
-            (sink.process.usage()?, own_cpu_seconds()?, scans());
+        let before = sink.process.usage()?;
+        let simulator = own_cpu_seconds()?;
+        let earlier_scans = scans();
         let watch = Watch::start(target)?;
         target.committed(&mut sink.process, time + 1).await?;
         let after = sink.process.usage()?;

@@ -84,7 +84,8 @@ async fn repair(arguments: &Arguments, program: &Program) -> Result<Repair> {
     let mut worker = probe.start(program, settings).await?;
     control.delay_catalog(Duration::from_millis(arguments.catalog_delay));
     let started = Instant::now();
-    let (mut committed_at, mut longest_gap) = (started, Duration::ZERO);
+    let mut committed_at = started;
+    let mut longest_gap = Duration::ZERO;
     let mut is_repaired = false;
     loop {
         probe.commit(&mut worker).await?;

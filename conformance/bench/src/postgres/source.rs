@@ -68,7 +68,8 @@ impl Source {
         }
         for _ in 2 * replaced..changes {
             self.at = (self.at + STEP) % self.versions.len();
-            let (id, version) = (self.first + self.at as u64, &mut self.versions[self.at]);
+            let id = self.first + self.at as u64;
+            let version = &mut self.versions[self.at];
             batch.push((row(id, *version), -1));
             *version += 1;
             batch.push((row(id, *version), 1));

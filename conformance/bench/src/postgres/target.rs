@@ -44,7 +44,8 @@ impl Target {
         };
         let cluster = Cluster::start(options).await?;
         let database = cluster.database().await?;
-        let (owner, database) = (database.connect().await?, database.name().to_owned());
+        let owner = database.connect().await?;
+        let database = database.name().to_owned();
         Ok(Self {
             admin: cluster.connect().await?,
             cluster,

@@ -86,7 +86,8 @@ impl Gateway {
             full_at: Mutex::new(Instant::now()),
             accepted: Mutex::default(),
         });
-        let (mut task, shared) = (JoinSet::new(), state.clone());
+        let mut task = JoinSet::new();
+        let shared = state.clone();
         task.spawn(async move {
             let mut connections = JoinSet::new();
             while let Ok((stream, _)) = listener.accept().await {
@@ -118,7 +119,8 @@ impl State {
             Quota::Texts(per_second) => texts as f64 / per_second,
             Quota::Requests(per_second) => 1.0 / per_second,
         });
-        let (mut full_at, now) = (self.full_at.lock().await, Instant::now());
+        let mut full_at = self.full_at.lock().await;
+        let now = Instant::now();
         let next = now.max(*full_at) + cost;
         let wait = (next - now).saturating_sub(Duration::from_secs(1));
         if !wait.is_zero() {
@@ -133,9 +135,12 @@ impl State {
     }
 
     async fn respond(self: Arc<Self>, request: Request<Incoming>) -> Result<Response<Full<Bytes>>> {
-        let (due, (head, body)) = (Instant::now() + self.latency, request.into_parts());
-        let (body, response) = (body.collect().await?.to_bytes(), Response::builder());
-        let (mut texts, mut dimensions) = (0, 0);
+        let due = Instant::now() + self.latency;
+        let (head, body) = request.into_parts();
+        let body = body.collect().await?.to_bytes();
+        let response = Response::builder();
+        let mut texts = 0;
+        let mut dimensions = 0;
         if let Backend::Embeddings { max_texts } = self.backend {
             let body: Value = serde_json::from_slice(&body)?;
             texts = body["input"].as_array().context("no `input`")?.len();

@@ -112,7 +112,11 @@ impl Contents {
         let items: Vec<_> = items.map(|(key, value)| Item { key, value }).collect();
         let is_last = found.next().is_none();
         Page {
-            next: items.last().map(|item| item.key).filter(|_| !is_last),
+            next: if is_last {
+                None
+            } else {
+                items.last().map(|item| item.key)
+            },
             items,
         }
     }

@@ -66,7 +66,8 @@ impl Catalog<'_> {
             for (id, entry) in by_id {
                 for &(name, ty, type_mod, nullable) in &entry.columns {
                     let nullable = if nullable { "t" } else { "f" };
-                    let (ty, type_mod) = (catalog_name(ty), type_mod.to_string());
+                    let ty = catalog_name(ty);
+                    let type_mod = type_mod.to_string();
                     rows.push(row([name, nullable, &ty, &type_mod, &id]));
                 }
             }

@@ -63,7 +63,8 @@ async fn measure(server: &Server, what: &str, subscribe: &str) -> anyhow::Result
     let mut query = vec![b'Q'];
     query.extend_from_slice(&(4 + sql.len() as u32).to_be_bytes());
     query.extend_from_slice(sql.as_bytes());
-    let (started, cpu) = (Instant::now(), cpu_seconds());
+    let started = Instant::now();
+    let cpu = cpu_seconds();
     socket.write_all(&query).await?;
     let mut bytes = 0;
     loop {
@@ -75,7 +76,8 @@ async fn measure(server: &Server, what: &str, subscribe: &str) -> anyhow::Result
             break;
         }
     }
-    let (seconds, cpu) = (started.elapsed().as_secs_f64(), cpu_seconds() - cpu);
+    let seconds = started.elapsed().as_secs_f64();
+    let cpu = cpu_seconds() - cpu;
     println!(
         "{what}: {:.2} million rows/s, {:.0} MiB/s, {} bytes/row, {:.2} s of CPU in {seconds:.2} s",
         ROWS as f64 / seconds / 1e6,

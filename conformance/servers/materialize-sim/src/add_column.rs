@@ -23,7 +23,11 @@ impl Session {
                 "adding anything but a nullable column to a table",
             ));
         };
-        if old.columns.iter().any(|it| it.name == column.name) {
+        if old
+            .columns
+            .iter()
+            .any(|existing| existing.name == column.name)
+        {
             let text = format!("column {} already exists", quoted(&column.name));
             return Err(SqlError::new("42701", text));
         }
@@ -39,7 +43,8 @@ impl Session {
         let mut new = Object::new(old.id(), old.name(), parts, old.frontiers().since);
         let mut identity = old.identity();
         identity.global_ids.push(inner.take_id());
-        (new.identity, new.holds) = (Mutex::new(identity), old.holds.clone());
+        new.identity = Mutex::new(identity);
+        new.holds = old.holds.clone();
         let new = Arc::new(new);
 
         let kept = old.columns.iter().enumerate();
@@ -48,10 +53,13 @@ impl Session {
             filter: None,
             is_empty: false,
             reduce: None,
-            outputs: Outputs(kept.map(|(at, it)| (Scalar::Column(at), it.oid)).collect()),
+            outputs: Outputs(
+                kept.map(|(at, column)| (Scalar::Column(at), column.oid))
+                    .collect(),
+            ),
         })));
         inner.queries.push(Arc::downgrade(&old));
-        inner.objects.retain(|it| !Arc::ptr_eq(it, &old));
+        inner.objects.retain(|known| !Arc::ptr_eq(known, &old));
         inner.objects.push(new);
         self.world.catalog_changed(&mut inner);
         Ok("ALTER TABLE".to_owned())

@@ -138,10 +138,13 @@ impl Bench {
 
     /// [`Self::for_each_row`] without allocations. It computes only the id if no other column is `needed`.
     pub(crate) fn scan(&self, as_of: u64, needed: &[usize], mut each: impl FnMut(&Values<'_>)) {
-        let (mut bytes, updates) = (Vec::new(), self.updates(as_of));
-        for id in (0..self.rows).filter(|_| as_of >= self.start) {
-            let version = self.version(id, updates);
-            each(&self.values(id, version, needed, &mut bytes));
+        let mut bytes = Vec::new();
+        let updates = self.updates(as_of);
+        if as_of >= self.start {
+            for id in 0..self.rows {
+                let version = self.version(id, updates);
+                each(&self.values(id, version, needed, &mut bytes));
+            }
         }
     }
 
@@ -394,13 +397,15 @@ impl BenchFeed {
                 });
             }
             let time = (self.bench.start + (next / self.bench.rate + 1) * STEP).to_string();
-            let (id, version) = (next % self.bench.rows, next / self.bench.rows);
+            let id = next % self.bench.rows;
+            let version = next / self.bench.rows;
             if self.request.shape.key.is_none() && !retracted {
                 self.change(out, time.as_bytes(), -1, id, version);
                 retracted = true;
             } else {
                 self.change(out, time.as_bytes(), 1, id, version + 1);
-                (next, retracted) = (next + 1, false);
+                next = next + 1;
+                retracted = false;
             }
         }
         if out.is_full() {

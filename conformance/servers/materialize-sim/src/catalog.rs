@@ -105,7 +105,9 @@ pub(crate) fn catalog(connection: &Connection, world: &World, sql: &str) -> rusq
     )?;
     for object in &inner.objects {
         let identity = object.identity();
-        let (id, name, kind) = (object.catalog_id(), &identity.name, object.kind.as_str());
+        let id = object.catalog_id();
+        let name = &identity.name;
+        let kind = object.kind.as_str();
         let oid = oid_of(identity.id);
         let stored = object.kind != Kind::View;
         let cluster = (object.kind == Kind::MaterializedView).then_some("u1");
@@ -225,14 +227,16 @@ pub(crate) fn catalog(connection: &Connection, world: &World, sql: &str) -> rusq
     };
     for index in &inner.indexes {
         let cluster = cluster_id(&index.cluster);
-        let (id, on) = (format!("u{}", index.id), format!("u{}", index.on));
+        let id = format!("u{}", index.id);
+        let on = format!("u{}", index.on);
         insert(
             "mz_catalog.mz_indexes",
             params![id, oid_of(index.id), index.name, on, cluster, "u1"],
         )?;
     }
     for (number, subscription) in &inner.subscriptions {
-        let (id, object) = (format!("t{number}"), format!("{{{}}}", subscription.object));
+        let id = format!("t{number}");
+        let object = format!("{{{}}}", subscription.object);
         let cluster = cluster_id(&subscription.cluster);
         let created_at = format!("{}+00", date(subscription.created_at));
         insert(

@@ -41,7 +41,8 @@ impl Session {
 
     fn create(&self, name: &[String], parts: Parts) -> Result<(), SqlError> {
         let name = self.new_name(name)?;
-        let (kind, item) = (parts.kind.as_str(), name.item.clone());
+        let kind = parts.kind.as_str();
+        let item = name.item.clone();
         self.world
             .create(name, parts)
             .map(|_| ())
@@ -116,9 +117,11 @@ impl Session {
         view: &[String],
         replacement: &[String],
     ) -> Result<String, SqlError> {
-        let (view, replacement) = (self.resolve(view)?, self.resolve(replacement)?);
+        let view = self.resolve(view)?;
+        let replacement = self.resolve(replacement)?;
         if !replacement.is_replacement_for(&view) {
-            let (name, of) = (replacement.name().item, view.name().item);
+            let name = replacement.name().item;
+            let of = view.name().item;
             let text = format!("{} is not a replacement for {}", quoted(&name), quoted(&of));
             return Err(SqlError::new("XX000", text));
         }
@@ -255,7 +258,8 @@ impl Session {
             return Ok(false);
         };
         if object.kind != kind {
-            let (item, is) = (&name.item, object.kind.keyword());
+            let item = &name.item;
+            let is = object.kind.keyword();
             return Err(SqlError::new(
                 "42809",
                 format!("{} is a {is}", quoted(item)),
@@ -269,8 +273,9 @@ impl Session {
             .filter(|o| o.reads(&object) || o.is_replacement_for(&object))
             .cloned()
             .collect();
-        if let Some(first) = dependents.first().filter(|_| !cascade) {
-            let (what, item) = (kind.keyword().to_lowercase(), &name.item);
+        if !cascade && let Some(first) = dependents.first() {
+            let what = kind.keyword().to_lowercase();
+            let item = &name.item;
             let view = first.kind.keyword().to_lowercase();
             let text = format!(
                 "cannot drop {what} {}: still depended upon by {view} {}",

@@ -45,9 +45,12 @@ impl Derivation {
 
     /// Computes the view from the closed times of its input, and holds no lock meanwhile.
     pub(crate) fn scan(&self) -> Option<Content> {
-        let (Content::Ledger(input), false) = (&self.input.content, self.is_empty) else {
+        let Content::Ledger(input) = &self.input.content else {
             return None;
         };
+        if self.is_empty {
+            return None;
+        }
         let closed = lock(input).closed();
         let ledger =
             run_blocking(|| closed.derive(None, self.initial(), |updates| self.apply(updates)));
@@ -167,7 +170,7 @@ impl Scalar {
             Self::Round(at) => Ok(row[*at].as_deref().map(round)),
             Self::ToText(at, oid) => Ok(row[*at]
                 .as_deref()
-                .map(|it| Printer::default().print(*oid, it).into())),
+                .map(|value| Printer::default().print(*oid, value).into())),
             Self::Digest(format) => Ok(Some(md5(&format.text(row)))),
             computed => match computed.integer(row)? {
                 Some(number) if !fits(number, oid) => Err("integer out of range".to_owned()),
@@ -197,7 +200,10 @@ impl Scalar {
             }
             Self::Binary(operator, left, right) => (operator, left, right),
         };
-        let (Some(left), Some(right)) = (left.integer(row)?, right.integer(row)?) else {
+        let Some(left) = left.integer(row)? else {
+            return Ok(None);
+        };
+        let Some(right) = right.integer(row)? else {
             return Ok(None);
         };
         let result = match operator {
@@ -259,7 +265,8 @@ impl Scalar {
                 Err(SqlError::unsupported("arithmetic of anything but integers"))
             }
             Self::Binary(_, left, right) => {
-                let (left, right) = (left.integer_type(input)?, right.integer_type(input)?);
+                let left = left.integer_type(input)?;
+                let right = right.integer_type(input)?;
                 Ok(if left == INT4 { right } else { left })
             }
         }

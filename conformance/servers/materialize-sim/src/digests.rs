@@ -103,7 +103,8 @@ impl HashQuery {
         mut each: impl FnMut(&Values<'_>, u64, u64),
     ) -> Result<(), SqlError> {
         let key = positions(&self.key, &object.columns)?;
-        let (mut format, mut text) = (RecordFormat::new(&object.columns), Vec::new());
+        let mut format = RecordFormat::new(&object.columns);
+        let mut text = Vec::new();
         format.printer = printer;
         let mut visit = |values: &Values<'_>, size| {
             text.clear();
@@ -117,7 +118,7 @@ impl HashQuery {
             object.for_each_row(time, |row, count| {
                 let values: Vec<_> = row
                     .iter()
-                    .map(|it| it.as_deref().map(str::as_bytes))
+                    .map(|value| value.as_deref().map(str::as_bytes))
                     .collect();
                 (0..count).for_each(|_| visit(&values, row_size(row)));
             });
@@ -132,7 +133,8 @@ impl HashQuery {
         columns: &[String],
     ) -> Result<(Vec<Column>, Vec<Row>), SqlError> {
         let columns = positions(columns, &input.0.columns)?;
-        let (mut format, mut text) = (RecordFormat::new(&input.0.columns), Vec::from(salt));
+        let mut format = RecordFormat::new(&input.0.columns);
+        let mut text = Vec::from(salt);
         format.printer = input.2;
         let mut buckets = HashMap::<u64, (u128, u128)>::new();
         self.scan(input, &columns, |values, bucket, _| {
@@ -144,7 +146,7 @@ impl HashQuery {
         })?;
         let rows = buckets.into_iter().map(|(bucket, (count, sum))| {
             [bucket.into(), count, sum]
-                .map(|it| Some(it.to_string()))
+                .map(|value| Some(value.to_string()))
                 .into()
         });
         let outputs = vec![
@@ -164,10 +166,11 @@ impl HashQuery {
         let at = positions(&[column.into()], &input.0.columns)?[0];
         let mut outputs = vec![input.0.columns[at].clone()];
         outputs.extend(by_size.then(|| Column::exact("mz_row_size", "integer", INT4, -1)));
-        let (order, mut rows) = (value_order(outputs[0].oid)?, Vec::<Row>::new());
+        let order = value_order(outputs[0].oid)?;
+        let mut rows = Vec::<Row>::new();
         self.scan(input, &[at], |values, remainder, size| {
             if remainder == 0 || (by_size && remainder < size) {
-                let value = values[at].map(|it| String::from_utf8_lossy(it).into_owned());
+                let value = values[at].map(|value| String::from_utf8_lossy(value).into_owned());
                 rows.push([value, Some(size.to_string())][..outputs.len()].into());
             }
         })?;
@@ -184,11 +187,13 @@ impl HashQuery {
         bitmap: &Bitmap<String>,
     ) -> Result<(Vec<Column>, Vec<Row>), SqlError> {
         let columns = &input.0.columns;
-        let (bitmap, mut rows) = (bitmap.resolve(columns)?, Vec::<Row>::new());
+        let bitmap = bitmap.resolve(columns)?;
+        let mut rows = Vec::<Row>::new();
         let all: Vec<_> = (0..columns.len()).collect();
         self.scan(input, &all, |values, remainder, _| {
             if bitmap.has_bit(remainder) {
-                let text = |it: &Option<&[u8]>| Some(String::from_utf8_lossy((*it)?).into_owned());
+                let text =
+                    |value: &Option<&[u8]>| Some(String::from_utf8_lossy((*value)?).into_owned());
                 rows.push(values.iter().map(text).collect());
             }
         })?;

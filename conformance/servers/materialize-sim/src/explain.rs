@@ -15,7 +15,7 @@ impl Session {
             let column = object.columns.iter().find(|column| column.name == *name);
             let unknown = || SqlError::new("42703", format!("column \"{name}\" does not exist"));
             column
-                .map(|it| Some(it.sql_type.clone()))
+                .map(|column| Some(column.sql_type.clone()))
                 .ok_or_else(unknown)
         });
         let row = types.collect::<Result<Vec<_>, _>>()?;
@@ -36,7 +36,8 @@ impl Session {
                 self.wire
                     .describe(&[Column::exact("Optimized Plan", "text", TEXT, -1)]);
                 self.check_privileges(&object, &cluster)?;
-                let (name, arity) = (object.name(), object.columns.len());
+                let name = object.name();
+                let arity = object.columns.len();
                 let keys = object
                     .key()
                     .map(|key| format!("{key:?}"))

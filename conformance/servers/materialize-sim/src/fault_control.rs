@@ -246,7 +246,7 @@ impl Control {
     /// Makes every statement that contains `part` fail. `None` ends this.
     #[doc(hidden)]
     pub fn fail_statements(&self, part: &str, failure: Option<Failure>) {
-        self.world.inner().statement_failure = failure.map(|it| (part.into(), it));
+        self.world.inner().statement_failure = failure.map(|failure| (part.into(), failure));
     }
 
     /// Makes every statement that contains `part` wait. `None` lets them run.
@@ -334,7 +334,8 @@ impl Control {
         let changes = changes.collect();
         let errors = Vec::new();
         let mut inner = self.world.inner();
-        let (id, now) = (inner.take_id(), inner.now());
+        let id = inner.take_id();
+        let now = inner.now();
         drop(inner);
         let ledger = Ledger::beginning(now + 1, Updates { changes, errors });
         let content = Some(Content::Ledger(Arc::new(Mutex::new(ledger))));

@@ -204,7 +204,11 @@ impl Session {
             return Err(failure.error());
         }
         // A query is not in the catalog: it has the privileges and the history of its input.
-        let query = object.derivation().filter(|_| object.id() == 0);
+        let query = if object.id() == 0 {
+            object.derivation()
+        } else {
+            None
+        };
         let input = query.as_ref().map_or(object, |query| &query.input);
         self.check_privileges(input, cluster)?;
         self.check_replica(cluster)?;
@@ -223,7 +227,8 @@ impl Session {
                 ),
             ));
         }
-        let (described, sent) = (shape.order.len(), shape.oids.len());
+        let described = shape.order.len();
+        let sent = shape.oids.len();
         if described != sent {
             // The key contains a column twice. The real server also notices this only now, with the
             // same unclear error.
@@ -278,7 +283,9 @@ impl Session {
     }
 
     pub(crate) fn check_privileges(&self, object: &Object, cluster: &str) -> Result<(), SqlError> {
-        if let Some(query) = object.derivation().filter(|_| object.id() == 0) {
+        if let Some(query) = object.derivation()
+            && object.id() == 0
+        {
             return self.check_privileges(&query.input, cluster);
         }
         let name = object.name();
@@ -345,7 +352,10 @@ impl Session {
                 self.until_not_stalled().await;
             }
             self.terminated(cursor)?;
-            let Some(running) = cursor.running.as_mut().filter(|_| buffer.room > 0) else {
+            if buffer.room == 0 {
+                break;
+            }
+            let Some(running) = cursor.running.as_mut() else {
                 break;
             };
             let (poison, stalled) = {

@@ -75,12 +75,14 @@ pub(crate) fn statements(sql: &str) -> Result<Vec<Vec<Token>>, SqlError> {
 /// (`is_end`), a statement needs no semicolon.
 #[doc(hidden)]
 pub fn take_statement(input: &mut String, is_end: bool) -> Option<String> {
-    let (mut start, mut end) = (None, 0);
+    let mut start = None;
+    let mut end = 0;
     let consumed = loop {
         end_comments_at_carriage_returns(input, end);
         match next_token(input, end) {
             Ok(Some(token)) if !token.is_symbol(";") => {
-                (start, end) = (start.or(Some(token.start)), token.end);
+                start = start.or(Some(token.start));
+                end = token.end;
             }
             Ok(Some(token)) if start.is_none() => end = token.end,
             Ok(Some(token)) => break token.end,
@@ -136,7 +138,8 @@ fn skip_blank(sql: &str, mut at: usize) -> Result<usize, SqlError> {
 
 /// Returns the length of the block comment at the start of `sql`. Block comments nest.
 fn comment_length(sql: &[u8]) -> Result<usize, SqlError> {
-    let (mut at, mut depth) = (2, 1_usize);
+    let mut at = 2;
+    let mut depth = 1_usize;
     while depth > 0 {
         (at, depth) = match sql.get(at..at + 2) {
             Some(b"/*") => (at + 2, depth + 1),

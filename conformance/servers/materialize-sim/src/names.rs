@@ -84,7 +84,7 @@ impl Watch {
         let mut rows: Vec<SharedChange> = rows.collect();
         for table in objects
             .iter()
-            .filter(|it| self.tables.contains(&it.catalog_id()))
+            .filter(|object| self.tables.contains(&object.catalog_id()))
         {
             for column in &table.columns {
                 let row = [
@@ -153,7 +153,8 @@ struct NamesFeed {
 impl Feed for NamesFeed {
     fn fill(&mut self, out: &mut RowBuffer) -> Result<Step, SqlError> {
         let mut inner = self.world.inner();
-        let (clock, now) = (inner.clock, inner.now());
+        let clock = inner.clock;
+        let now = inner.now();
         let Names { upper, watches, .. } = &mut inner.names;
         let Some(watch) = watches.get_mut(&self.number) else {
             return Ok(Step::Ended);

@@ -52,7 +52,9 @@ fn has_nanoseconds(oid: u32, length: usize) -> bool {
 
 fn quote_nulls(stored: &str) -> String {
     const DELIMITERS: [char; 3] = ['{', '}', ','];
-    let (mut printed, mut is_quoted, mut is_escaped) = (String::new(), false, false);
+    let mut printed = String::new();
+    let mut is_quoted = false;
+    let mut is_escaped = false;
     for piece in stored.split_inclusive(DELIMITERS) {
         let (word, delimiter) = piece.split_at(piece.trim_end_matches(DELIMITERS).len());
         let quote = !is_quoted && word != "NULL" && word.eq_ignore_ascii_case("null");
@@ -68,7 +70,9 @@ fn quote_nulls(stored: &str) -> String {
 
 /// A carry into the next second is not simulated.
 fn round_to_microseconds(stored: &str) -> Option<String> {
-    let (seconds, rest) = stored.split_once('.').filter(|it| !it.0.ends_with(":60"))?;
+    let (seconds, rest) = stored
+        .split_once('.')
+        .filter(|parts| !parts.0.ends_with(":60"))?;
     let suffix = rest.trim_start_matches(|c: char| c.is_ascii_digit());
     let nanoseconds: u64 = format!("{:0<9}", rest.strip_suffix(suffix)?).parse().ok()?;
     let fraction = format!(".{:06}", ((nanoseconds + 500) / 1000).min(999_999));

@@ -53,7 +53,7 @@ impl Session {
                 selected.count() as u64,
             ];
             let mut row = vec![Some(source.name().to_string())];
-            row.extend(numbers.map(|it| Some(it.to_string())));
+            row.extend(numbers.map(|number| Some(number.to_string())));
             rows.push(row);
         }
         self.send_result(&rows).await
@@ -62,14 +62,14 @@ impl Session {
     /// The object whose storage is read; `None` if an index or a constant is.
     fn stored_input(&self, object: &Arc<Object>, cluster: &str) -> Option<Arc<Object>> {
         let inner = self.world.inner();
-        let inputs = std::iter::successors(Some(object.clone()), |it| {
-            computed_from(&inner, it, cluster)
+        let inputs = std::iter::successors(Some(object.clone()), |object| {
+            computed_from(&inner, object, cluster)
         });
         let source = inputs.last()?;
         let is_indexed = inner
             .indexes
             .iter()
-            .any(|it| it.on == source.id() && it.cluster == cluster);
+            .any(|index| index.on == source.id() && index.cluster == cluster);
         (!is_indexed && source.kind != Kind::View).then_some(source)
     }
 }
@@ -99,7 +99,10 @@ fn parts(object: &Object, created_at: u64, filter: &Filter) -> Result<Vec<(u64, 
 /// Judges each inequality alone, as the minimum and the maximum of a column allow.
 fn may_match(filter: &Filter, object: &Object, rows: &[Arc<Row>]) -> Result<bool, SqlError> {
     let each = |parts: &[Filter]| -> Result<Vec<_>, _> {
-        parts.iter().map(|it| may_match(it, object, rows)).collect()
+        parts
+            .iter()
+            .map(|part| may_match(part, object, rows))
+            .collect()
     };
     Ok(match filter {
         Filter::And(parts) => !each(parts)?.contains(&false),

@@ -8,7 +8,8 @@ const DOUBLING: u8 = 2;
 
 /// What each byte of a field needs. Benchmarks convert millions of rows.
 static NEEDS: [u8; 256] = {
-    let (mut needs, mut byte) = ([0; 256], 0_u8);
+    let mut needs = [0; 256];
+    let mut byte = 0_u8;
     while byte.is_ascii() {
         if matches!(byte, b'"' | b'\\') {
             needs[byte as usize] = DOUBLING;
@@ -34,7 +35,10 @@ impl RecordFormat {
         let is_verbatim =
             |column: &Column| matches!(column.oid, LIST | MAP) || is_array(column.oid);
         Self {
-            columns: columns.iter().map(|it| (it.oid, is_verbatim(it))).collect(),
+            columns: columns
+                .iter()
+                .map(|column| (column.oid, is_verbatim(column)))
+                .collect(),
             printer: Printer::default(),
         }
     }

@@ -198,7 +198,8 @@ impl RecordingFeed {
             if cycle >= self.as_of.0 {
                 return self.after_as_of();
             }
-            (cycle, row) = (cycle + 1, 0);
+            cycle = cycle + 1;
+            row = 0;
         }
     }
 

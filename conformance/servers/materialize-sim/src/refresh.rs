@@ -12,8 +12,11 @@ pub(crate) struct Refresh {
 impl Refresh {
     /// The period as the catalog prints it: a day is `24:00:00`.
     pub(crate) fn interval(self) -> String {
-        let (seconds, ms) = (self.period_ms / 1000, self.period_ms % 1000);
-        let (hours, minutes, seconds) = (seconds / 3600, seconds / 60 % 60, seconds % 60);
+        let seconds = self.period_ms / 1000;
+        let ms = self.period_ms % 1000;
+        let hours = seconds / 3600;
+        let minutes = seconds / 60 % 60;
+        let seconds = seconds % 60;
         let fraction = format!(".{ms:03}");
         let fraction = fraction.trim_end_matches(['0', '.']);
         format!("{hours:02}:{minutes:02}:{seconds:02}{fraction}")

@@ -60,7 +60,7 @@ pub(crate) fn select(view: &View<'_>, sql: &str, inputs: &[Input]) -> Result<Ans
         let objects = view.world.inner().objects.clone();
         for new in objects
             .iter()
-            .filter(|it| it.created_at + CATALOG_LAG_MS > view.now)
+            .filter(|object| object.created_at + CATALOG_LAG_MS > view.now)
         {
             let hide = "DELETE FROM mz_object_fully_qualified_names WHERE id = ?";
             connection
@@ -90,7 +90,12 @@ pub(crate) fn select(view: &View<'_>, sql: &str, inputs: &[Input]) -> Result<Ans
     for input in inputs {
         load(&connection, input, reads_one_row).map_err(translate)?;
         // The server coerces a string literal to the column's type, but SQLite has no booleans.
-        for column in input.object.columns.iter().filter(|it| it.oid == BOOL) {
+        for column in input
+            .object
+            .columns
+            .iter()
+            .filter(|column| column.oid == BOOL)
+        {
             let equals = |value| format!("\"{}\" = {value}", column.name);
             sql = sql
                 .replace(&equals("'t'"), &equals("1"))
@@ -116,7 +121,9 @@ pub(crate) fn series(tokens: &[Token]) -> Option<(String, usize)> {
     if !(call && numbers && close.is_symbol(")") && alias.is_name()) {
         return None;
     }
-    let (from, to, name) = (&from.text, &to.text, &alias.text);
+    let from = &from.text;
+    let to = &to.text;
+    let name = &alias.text;
     let sql = format!(
         " (WITH RECURSIVE series({name}) AS (SELECT {from} UNION ALL SELECT {name} + 1 FROM series \
          WHERE {name} < {to}) SELECT {name} FROM series) AS {name}"
@@ -187,7 +194,7 @@ fn functions(connection: &Connection, view: &View<'_>) -> rusqlite::Result<()> {
     let schemas: Vec<String> = view
         .schemas
         .iter()
-        .map(|it| array_element(it.to_string()))
+        .map(|schema| array_element(schema.to_string()))
         .collect();
     connection.create_scalar_function("current_schemas", 1, flags, move |context| {
         let implicit: &[&str] = if context.get(0)? {
@@ -203,7 +210,8 @@ fn functions(connection: &Connection, view: &View<'_>) -> rusqlite::Result<()> {
         Ok(format!("{{{}}}", all.join(",")))
     })?;
     connection.create_scalar_function("repeat", 2, flags, |context| {
-        let (text, count): (String, i64) = (context.get(0)?, context.get(1)?);
+        let text: String = context.get(0)?;
+        let count: i64 = context.get(1)?;
         Ok(text.repeat(usize::try_from(count).unwrap_or(0)))
     })?;
     connection.create_scalar_function("md5", 1, flags, |context| {

@@ -27,7 +27,8 @@ impl Session {
     pub(crate) fn rename(&self, kind: Kind, name: &[String], to: &str) -> Result<String, SqlError> {
         let object = self.resolve(name)?;
         if object.kind != kind {
-            let (item, is) = (quoted(&object.name().item), object.kind.keyword());
+            let item = quoted(&object.name().item);
+            let is = object.kind.keyword();
             return Err(SqlError::new("42809", format!("{item} is a {is}")));
         }
         self.world
@@ -78,7 +79,8 @@ impl Control {
     /// # Errors
     /// [`SimError::UnknownObject`].
     pub fn swap_objects(&self, a: &str, b: &str) -> Result<(), SimError> {
-        let (a, b) = (self.object(a)?, self.object(b)?);
+        let a = self.object(a)?;
+        let b = self.object(b)?;
         let mut inner = self.world.inner();
         let names = (a.name(), b.name());
         a.set_name(names.1);

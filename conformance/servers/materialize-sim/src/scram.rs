@@ -45,8 +45,8 @@ impl Scram {
     ) -> Result<(), Stop> {
         let malformed = || SqlError::fatal("28000", "expected a SASL message");
         let first = exchange(wire, Authentication::SASL(vec![MECHANISM.into()])).await?;
-        let first =
-            (first.and_then(|it| it.into_sasl_initial_response().ok())).ok_or_else(malformed)?;
+        let first = (first.and_then(|message| message.into_sasl_initial_response().ok()))
+            .ok_or_else(malformed)?;
         if first.auth_method != MECHANISM {
             return Err(SqlError::fatal("28000", "unsupported SASL mechanism").into());
         }
@@ -65,7 +65,8 @@ impl Scram {
         let salted = tokio::task::spawn_blocking(move || self.salted_password(password));
 
         let last = exchange(wire, Authentication::SASLContinue(challenge.clone().into())).await?;
-        let last = (last.and_then(|it| it.into_sasl_response().ok())).ok_or_else(malformed)?;
+        let last =
+            (last.and_then(|message| message.into_sasl_response().ok())).ok_or_else(malformed)?;
         let last = String::from_utf8_lossy(&last.data);
         let without_proof = format!("c={},r={nonce}", BASE64.encode(&first[..3]));
         let transcript = format!("{bare},{challenge},{without_proof}");
@@ -89,7 +90,8 @@ impl Scram {
         let mut salted = self.salted.lock().unwrap_or_else(PoisonError::into_inner);
         salted.take_if(|(last, _)| *last != password);
         let (_, key) = salted.get_or_insert_with(|| {
-            let (mut key, secret) = ([0; 32], password.as_bytes());
+            let mut key = [0; 32];
+            let secret = password.as_bytes();
             pbkdf2::derive(
                 PBKDF2_HMAC_SHA256,
                 self.iterations,

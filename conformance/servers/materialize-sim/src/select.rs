@@ -65,7 +65,9 @@ impl Session {
         }
         let (sql, objects) = self.replace_objects(&tokens)?;
         let failure = self.world.inner().catalog_failure.clone();
-        if let Some(failure) = failure.filter(|_| reads_catalog(&tokens)) {
+        if let Some(failure) = failure
+            && reads_catalog(&tokens)
+        {
             return Err(failure.error().into());
         }
         if !objects.is_empty() || reads_catalog(&tokens) {
@@ -312,7 +314,8 @@ impl Session {
             if !objects.iter().any(|known| known.id() == object.id()) {
                 objects.push(object);
             }
-            (done, at) = (end, end);
+            done = end;
+            at = end;
         }
         sql.push_str(&render(&tokens[done..]));
         Ok((sql, objects))

@@ -191,7 +191,9 @@ async fn accept(
             }
         };
         let pid = next_pid.fetch_add(1, Ordering::Relaxed);
-        let (world, options, tls) = (world.clone(), options.clone(), tls.clone());
+        let world = world.clone();
+        let options = options.clone();
+        let tls = tls.clone();
         let mut killed = world.killed.subscribe();
         tokio::spawn(async move {
             tokio::select! {

@@ -34,7 +34,7 @@ impl Slice<String> {
         let bitmap = self
             .bitmap
             .as_ref()
-            .map(|it| it.resolve(columns))
+            .map(|bitmap| bitmap.resolve(columns))
             .transpose()?;
         columns.extend(
             self.output
@@ -78,7 +78,7 @@ impl Slice<usize> {
 
     /// The columns that it reads.
     pub(crate) fn inputs(&self) -> impl Iterator<Item = usize> {
-        let of_bitmap = self.bitmap.iter().flat_map(|it| &it.columns);
+        let of_bitmap = self.bitmap.iter().flat_map(|bitmap| &bitmap.columns);
         self.columns.iter().chain(of_bitmap).copied()
     }
 
@@ -86,7 +86,7 @@ impl Slice<usize> {
     pub(crate) fn share(&self, rows: u64) -> u64 {
         self.bitmap
             .as_ref()
-            .map_or(rows, |it| it.share(rows))
+            .map_or(rows, |bitmap| bitmap.share(rows))
             .div_ceil(self.modulus.into())
     }
 
@@ -122,7 +122,8 @@ impl Session {
         let as_of = self
             .readable_at(std::slice::from_ref(&object), as_of)
             .await?;
-        let (mut rows, mut bytes) = (0, 0);
+        let mut rows = 0;
+        let mut bytes = 0;
         match &object.content {
             Content::Bench(bench) => (rows, bytes) = (bench.rows, bench.rows * bench.row_size()),
             _ => object.for_each_row(crate::select::read_time(&object, as_of), |row, count| {

@@ -73,11 +73,13 @@ pub(crate) fn no_valid_timestamp(
 
 /// Formats milliseconds since the epoch as `2026-12-01 00:16:12.000`.
 pub(crate) fn date(time: u64) -> String {
-    let (days, ms) = (time / 86_400_000, time % 86_400_000);
+    let days = time / 86_400_000;
+    let ms = time % 86_400_000;
     // This computes the date from the days since the epoch, in eras of 400 years that start in
     // March.
     let shifted = days + 719_468;
-    let (era, day_of_era) = (shifted / 146_097, shifted % 146_097);
+    let era = shifted / 146_097;
+    let day_of_era = shifted % 146_097;
     let year_of_era =
         (day_of_era - day_of_era / 1460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
     let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
@@ -89,8 +91,10 @@ pub(crate) fn date(time: u64) -> String {
         march_month - 9
     };
     let year = year_of_era + era * 400 + u64::from(month <= 2);
-    let (hour, minute) = (ms / 3_600_000, ms / 60_000 % 60);
-    let (second, ms) = (ms / 1000 % 60, ms % 1000);
+    let hour = ms / 3_600_000;
+    let minute = ms / 60_000 % 60;
+    let second = ms / 1000 % 60;
+    let ms = ms % 1000;
     format!("{year:04}-{month:02}-{day:02} {hour:02}:{minute:02}:{second:02}.{ms:03}")
 }
 

@@ -150,7 +150,7 @@ const ARRAYS: &[(u32, u32)] = &[
 /// Returns the printed name, the OID and the type modifier of a type in CREATE TABLE.
 pub(crate) fn resolve(written: &str) -> Option<(String, u32, i32)> {
     let lower = written.trim().to_ascii_lowercase();
-    let element_name = |name: &str| resolve(name).map_or_else(|| name.to_owned(), |it| it.0);
+    let element_name = |name: &str| resolve(name).map_or_else(|| name.to_owned(), |entry| entry.0);
     if let Some(element) = lower.strip_suffix(" list") {
         return Some((format!("{} list", element_name(element)), LIST, -1));
     }
@@ -211,7 +211,10 @@ pub(crate) fn is_array(oid: u32) -> bool {
 }
 
 pub(crate) fn element_type(array: u32) -> Option<u32> {
-    ARRAYS.iter().find(|it| it.1 == array).map(|it| it.0)
+    ARRAYS
+        .iter()
+        .find(|entry| entry.1 == array)
+        .map(|entry| entry.0)
 }
 
 /// Whether the values of this type are integers that fit into an `i64`.

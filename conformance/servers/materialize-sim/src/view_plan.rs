@@ -40,7 +40,10 @@ pub(crate) fn plan_view(
         .push(Column::exact("count", "bigint", INT8, -1).not_null());
     let mut distinct_on = None;
     match grouping {
-        None if outputs.iter().any(|it| is_aggregate(&it.expression)) => {
+        None if outputs
+            .iter()
+            .any(|output| is_aggregate(&output.expression)) =>
+        {
             scope.group_by = Some(Reduce::total(input.columns.len()));
         }
         None => {}

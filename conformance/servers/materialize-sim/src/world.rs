@@ -375,7 +375,8 @@ impl World {
             let found = inner.schemas.iter().position(|known| *known == pair);
             found.ok_or_else(|| schema.to_owned())
         };
-        let (at_a, at_b) = (find(&inner, a)?, find(&inner, b)?);
+        let at_a = find(&inner, a)?;
+        let at_b = find(&inner, b)?;
         b.clone_into(&mut inner.schemas[at_a].1);
         a.clone_into(&mut inner.schemas[at_b].1);
         for object in &inner.objects {

@@ -206,7 +206,8 @@ fn dispatch(request: &mut Request<'_>, parts: &[&str]) -> Result<Reply> {
 }
 
 fn no_handler(request: &Request<'_>) -> Result<Reply> {
-    let (path, method) = (request.call.path, request.call.method);
+    let path = request.call.path;
+    let method = request.call.method;
     let text = format!("no handler found for uri [{path}] and method [{method}]");
     Ok((400, json!({ "error": text })))
 }

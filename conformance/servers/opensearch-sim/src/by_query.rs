@@ -30,7 +30,8 @@ pub(crate) fn delete(request: &mut Request<'_>, expression: &str) -> Result<Repl
     let mut matching = found(&views(&indices, expression, expand.as_deref())?, query)?;
     matching.truncate(max_docs.unwrap_or(usize::MAX));
     let total = matching.len();
-    let (mut deleted, mut conflicts) = (0, 0);
+    let mut deleted = 0;
+    let mut conflicts = 0;
     for (index, document) in &matching {
         let index = &indices[index];
         let write = Write {

@@ -99,7 +99,10 @@ impl Index {
 
     /// An open copy with a new UUID.
     pub(crate) fn copy(&self) -> Self {
-        let shards = self.shards.iter().map(|it| Mutex::new(locked(it).clone()));
+        let shards = self
+            .shards
+            .iter()
+            .map(|shard| Mutex::new(locked(shard).clone()));
         Self {
             shards: shards.collect(),
             aliases: self.aliases.clone(),

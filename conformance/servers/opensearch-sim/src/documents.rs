@@ -63,8 +63,13 @@ impl Write<'_> {
             index.mapping.check(id, source, product)?;
         }
         let gc_deletes = index.settings.gc_deletes()?;
-        let stored =
-            |it| source::stored(it, &index.mapping.source, index.settings.derives_vectors());
+        let stored = |source| {
+            source::stored(
+                source,
+                &index.mapping.source,
+                index.settings.derives_vectors(),
+            )
+        };
         let source = self.source.map(stored).transpose()?;
         let mut shard = index.shard(id, routing);
         let written = shard.write(id, routing, source, self.condition, gc_deletes);
@@ -356,7 +361,8 @@ pub(crate) fn get_many(request: &mut Request<'_>, name: &str) -> Result<(u16, St
         if let Some(document) = index.shard(&id, routing.as_deref()).get(&id) {
             let mut source: serde_json::Map<_, _> = serde_json::from_str(&document.source)?;
             source.retain(|field, _| fields.contains(field));
-            (entry["found"], entry["_source"]) = (true.into(), source.into());
+            entry["found"] = true.into();
+            entry["_source"] = source.into();
         }
         found.push(entry);
     }

@@ -53,7 +53,8 @@ pub(crate) fn create(request: &mut Request<'_>, name: &str) -> Result<Reply> {
         return Err(Refusal::new(403, "index_create_block_exception", reason));
     }
     let body = locked(&request.service.cluster.templates).apply(name, request.object()?);
-    let (mut settings, mut mapping) = (Settings::default(), Mapping::default());
+    let mut settings = Settings::default();
+    let mut mapping = Mapping::default();
     let mut given_aliases = Map::new();
     for (key, value) in body {
         let object = value.as_object().cloned().unwrap_or_default();
@@ -180,7 +181,8 @@ pub(crate) fn mapping(request: &mut Request<'_>, expression: &str) -> Result<Rep
 pub(crate) fn put_mapping(request: &mut Request<'_>, expression: &str) -> Result<Reply> {
     request.parameters.ignore(&WAITING);
     request.finish()?;
-    let (given, product): (_, Product) = (request.object()?, request.product());
+    let given = request.object()?;
+    let product: Product = request.product();
     change(request, expression, |index| {
         let mut mapping = index.mapping.clone();
         mapping.merge(&given, product)?;
@@ -205,7 +207,9 @@ pub(crate) fn put_settings(request: &mut Request<'_>, expression: &str) -> Resul
         if let Some(index) = indices.get_mut(&name) {
             let mut settings = index.settings.clone();
             settings.merge(&given)?;
-            if let Some(setting) = Settings::first_static(&given).filter(|_| !index.is_closed) {
+            if !index.is_closed
+                && let Some(setting) = Settings::first_static(&given)
+            {
                 return Err(Refusal::illegal(format!(
                     "Can't update non dynamic settings [[index.{setting}]] for open indices [[{name}/{}]]",
                     index.uuid

@@ -127,10 +127,11 @@ impl Mapping {
                 }
                 continue;
             };
-            let copies = field
-                .definition
-                .get("copy_to")
-                .filter(|_| value.get() != "null");
+            let copies = if value.get() == "null" {
+                None
+            } else {
+                field.definition.get("copy_to")
+            };
             let copies = copies.map_or(&[][..], |to| {
                 to.as_array().map_or(std::slice::from_ref(to), |all| all)
             });

@@ -200,7 +200,11 @@ impl Subject<'_> {
             true => field,
             false => field.rsplit_once('.').map_or(field, |(field, _)| field),
         };
-        let stored = self.source.get(name).filter(|_| is_mapped);
+        let stored = if is_mapped {
+            self.source.get(name)
+        } else {
+            None
+        };
         let (one, several) = match stored {
             Some(Value::Array(values)) => (None, Some(values)),
             other => (other, None),

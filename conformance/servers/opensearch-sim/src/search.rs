@@ -155,7 +155,8 @@ pub(crate) fn run(request: &mut Request<'_>, expression: Option<&str>) -> Result
             Arc::new(views(&cluster.read(), expression, expand.as_deref())?)
         }
     };
-    let (size, from) = (search.size.unwrap_or(10), search.from.unwrap_or(0));
+    let size = search.size.unwrap_or(10);
+    let from = search.from.unwrap_or(0);
     for view in &*views {
         if from + size > view.max_result_window {
             return Err(Refusal::illegal(format!(

@@ -145,7 +145,7 @@ impl Settings {
             && self
                 .0
                 .get("knn.derived_source.enabled")
-                .is_none_or(|it| it == "true")
+                .is_none_or(|value| value == "true")
     }
 
     fn is_on(&self, name: &str) -> bool {

@@ -19,7 +19,7 @@ pub(crate) fn handle(request: &mut Request<'_>, repository: &str, path: &[&str])
     let copy = |indices: &Indices| -> Result<Indices> {
         let targets = resolve(indices, expression, Wildcards::All)?.into_iter();
         Ok(targets
-            .map(|it| (it.index.name.clone(), it.index.copy()))
+            .map(|target| (target.index.name.clone(), target.index.copy()))
             .collect())
     };
     let missing = |kind| Refusal::new(404, kind, format!("[{repository}] missing"));
@@ -35,7 +35,9 @@ pub(crate) fn handle(request: &mut Request<'_>, repository: &str, path: &[&str])
             snapshots.insert((*name).into(), copy(&cluster.read())?);
         }
         ("POST", [name, "_restore"]) => {
-            let snapshot = repositories.get(repository).and_then(|it| it.get(*name));
+            let snapshot = repositories
+                .get(repository)
+                .and_then(|snapshots| snapshots.get(*name));
             let snapshot = snapshot.ok_or_else(|| missing("snapshot_missing_exception"))?;
             restore(&mut cluster.write(), copy(snapshot)?)?;
         }

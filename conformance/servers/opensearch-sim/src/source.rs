@@ -21,7 +21,7 @@ pub(crate) fn stored(source: &str, filter: &Value, derives_vectors: bool) -> Res
     }
     let mut fields: BTreeMap<String, &RawValue> = serde_json::from_str(source)?;
     fields.retain(|name, _| {
-        let is_in = |patterns: &[&str]| patterns.iter().any(|it| matches(it, name));
+        let is_in = |patterns: &[&str]| patterns.iter().any(|pattern| matches(pattern, name));
         is_enabled && (includes.is_empty() || is_in(&includes)) && !is_in(&excludes)
     });
     Ok(rewritten(&serde_json::to_string(&fields)?)?.into())

@@ -26,15 +26,15 @@ impl Templates {
             let patterns = template["index_patterns"].as_array().into_iter().flatten();
             patterns
                 .filter_map(Value::as_str)
-                .any(|it| matches(it, index))
+                .any(|pattern| matches(pattern, index))
         };
         let composable = self.composable.values().filter(applies);
-        let composable = composable.max_by_key(|it| it["priority"].as_u64());
+        let composable = composable.max_by_key(|template| template["priority"].as_u64());
         let mut chosen: Vec<_> = match composable {
             Some(template) => vec![&template["template"]],
             None => self.legacy.values().filter(applies).collect(),
         };
-        chosen.sort_by_key(|it| it["order"].as_i64());
+        chosen.sort_by_key(|template| template["order"].as_i64());
         for template in chosen.into_iter().rev() {
             for part in ["settings", "mappings", "aliases"] {
                 let given = definition.entry(part).or_insert(Value::Null);
@@ -78,7 +78,7 @@ pub(crate) fn handle(request: &mut Request<'_>, is_legacy: bool, path: &[&str]) 
         ("GET", []) => {
             let listed = templates
                 .iter()
-                .map(|(name, it)| json!({ "name": name, "index_template": it }));
+                .map(|(name, template)| json!({ "name": name, "index_template": template }));
             return Ok((
                 200,
                 json!({ "index_templates": listed.collect::<Vec<_>>() }),

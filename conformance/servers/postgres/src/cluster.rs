@@ -53,7 +53,8 @@ impl Cluster {
             cluster.write_certificate(&options.tls_names)?;
         }
         let folder = cluster.server.folder().to_owned();
-        let (programs, account) = (cluster.programs.clone(), cluster.account);
+        let programs = cluster.programs.clone();
+        let account = cluster.account;
         let prepared = move || {
             template::copy_into(&folder, &programs, account)?;
             configure(&folder.join("data"), &options)
@@ -101,10 +102,8 @@ impl Cluster {
         let admin = self.connect().await?;
         admin.batch_execute(&follow).await?;
         // A clean shutdown sends the rest of the log, but only to a standby that is connected.
-        let (start, streaming) = (
-            Instant::now(),
-            "SELECT FROM pg_stat_replication WHERE state = 'streaming'",
-        );
+        let start = Instant::now();
+        let streaming = "SELECT FROM pg_stat_replication WHERE state = 'streaming'";
         while admin.query(streaming, &[]).await?.is_empty() {
             ensure!(
                 start.elapsed() < START_LIMIT,

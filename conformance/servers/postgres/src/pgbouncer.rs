@@ -42,7 +42,8 @@ impl PgBouncer {
             PoolMode::Session => "session",
             PoolMode::Transaction => "transaction",
         };
-        let (socket, to) = (cluster.socket_folder().display(), cluster.address().port());
+        let socket = cluster.socket_folder().display();
+        let to = cluster.address().port();
         // It asks the server for the passwords of all roles but this one.
         let superuser = format!("\"{SUPERUSER}\" \"{PASSWORD}\"\n");
         let config = format!(

@@ -108,7 +108,8 @@ impl Account {
         bytes: u64,
     ) -> anyhow::Result<Command> {
         let ids = self.other.context("only root can make a small disk")?;
-        let (user, group) = (ids.0.to_string(), ids.1.to_string());
+        let user = ids.0.to_string();
+        let group = ids.1.to_string();
         let mut command = Self { other: None }.command("unshare", folder);
         command.env("PATH", std::env::var_os("PATH").unwrap_or_default());
         command.args(["--mount", "sh", "-c", WITH_DISK, "sh"]);

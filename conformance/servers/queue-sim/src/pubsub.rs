@@ -173,13 +173,19 @@ impl PubSub {
         }
         let messages = messages.into_iter().map(PubsubMessage::validate);
         let messages = messages.collect::<Result<Vec<_>, _>>()?.into_iter();
-        let ids: Value = messages.map(|it| topic.push(it).to_string()).collect();
+        let ids: Value = messages
+            .map(|message| topic.push(message).to_string())
+            .collect();
         Ok(json!({ "messageIds": ids }))
     }
 
     fn subscribe(&self, path: &str, request: &Value) -> Result<(), Error> {
         let topic = format!("/v1/{}", request["topic"].as_str().unwrap_or_default());
-        let next = self.topics.lock().get(&topic).map(|it| it.messages.len());
+        let next = self
+            .topics
+            .lock()
+            .get(&topic)
+            .map(|topic| topic.messages.len());
         let next = next.ok_or_else(not_found)?;
         (self.subscriptions()).insert(path.into(), Subscription { topic, next });
         Ok(())
@@ -195,10 +201,10 @@ impl PubSub {
         let waiting = topic.messages.iter().enumerate().skip(subscription.next);
         let received = waiting
             .take(MAX_MESSAGES.min(max as usize))
-            .map(|(id, it)| {
+            .map(|(id, message)| {
                 json!({ "ackId": id.to_string(), "message": {
-                    "messageId": id.to_string(), "data": STANDARD.encode(&it.body),
-                    "attributes": it.attributes, "orderingKey": it.group,
+                    "messageId": id.to_string(), "data": STANDARD.encode(&message.body),
+                    "attributes": message.attributes, "orderingKey": message.group,
                 }})
             });
         let received: Vec<_> = received.collect();

@@ -117,7 +117,10 @@ impl Sqs {
 
     fn dispatch(&self, call: &Call<'_>) -> Result<Value, Error> {
         let header = |name| {
-            let value = call.headers.get(name).and_then(|it| it.to_str().ok());
+            let value = call
+                .headers
+                .get(name)
+                .and_then(|header| header.to_str().ok());
             value.unwrap_or_default()
         };
         let authorization = header("authorization");
@@ -180,9 +183,11 @@ impl Sqs {
         self.with_queue(&queue_url, |queue| {
             check_batch(&entries, queue_url.ends_with(".fifo"))?;
             let limit = queue.max_message_bytes.unwrap_or(MAX_BYTES);
-            let (mut successful, mut failed) = (Vec::new(), Vec::new());
+            let mut successful = Vec::new();
+            let mut failed = Vec::new();
             for (index, entry) in entries.into_iter().enumerate() {
-                let fault = fault.filter(|it| index >= it.skip && index - it.skip < it.count);
+                let fault =
+                    fault.filter(|fault| index >= fault.skip && index - fault.skip < fault.count);
                 let checked = match fault.map(|fault| fault.status) {
                     None => entry.check(limit),
                     Some(429) => Err(Error("RequestThrottled", "injected".into())),
@@ -251,8 +256,9 @@ fn check_batch(entries: &[Entry], is_fifo: bool) -> Result<(), Error> {
 impl Entry {
     fn size(&self) -> usize {
         let attributes = self.message_attributes.iter();
-        let sizes =
-            attributes.map(|(name, it)| name.len() + it.data_type.len() + it.string_value.len());
+        let sizes = attributes.map(|(name, attribute)| {
+            name.len() + attribute.data_type.len() + attribute.string_value.len()
+        });
         self.message_body.len() + sizes.sum::<usize>()
     }
 
@@ -270,7 +276,7 @@ impl Entry {
         let ids = self.message_group_id.iter();
         for id in ids.chain(&self.message_deduplication_id) {
             valid(
-                (1..=128).contains(&id.len()) && id.bytes().all(|it| it.is_ascii_graphic()),
+                (1..=128).contains(&id.len()) && id.bytes().all(|byte| byte.is_ascii_graphic()),
                 "a group or deduplication id has up to 128 letters, digits and punctuation marks",
             )?;
         }
@@ -283,7 +289,8 @@ impl Entry {
                 is_name(name, 256, "-_.") && !is_reserved && !name.split('.').any(str::is_empty),
                 "an attribute has an invalid name",
             )?;
-            let (data_type, value) = (&attribute.data_type, &attribute.string_value);
+            let data_type = &attribute.data_type;
+            let value = &attribute.string_value;
             valid(
                 matches!(data_type.split('.').next(), Some("String" | "Number")),
                 "an attribute has an invalid type",
@@ -301,7 +308,7 @@ impl Entry {
         Message {
             body: self.message_body.into_bytes(),
             attributes: attributes
-                .map(|(name, it)| (name, it.string_value))
+                .map(|(name, attribute)| (name, attribute.string_value))
                 .collect(),
             group: self.message_group_id.unwrap_or_default(),
             deduplication_id: self.message_deduplication_id,

@@ -126,7 +126,8 @@ impl Server {
     }
 
     async fn join(&self, nodes: &[Self]) -> Result<()> {
-        let (port, bus) = (self.port.to_string(), self.setting("cluster-port").await?);
+        let port = self.port.to_string();
+        let bus = self.setting("cluster-port").await?;
         for other in nodes {
             other
                 .query::<()>(&["CLUSTER", "MEET", "127.0.0.1", &port, &bus])

@@ -27,7 +27,8 @@ impl ShardingProxy {
     /// Returns an error if there is no free port.
     pub async fn start(server: &Server) -> Result<Self> {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
-        let (port, backend) = (listener.local_addr()?.port(), server.port);
+        let port = listener.local_addr()?.port();
+        let backend = server.port;
         let is_sharded = Arc::new(AtomicBool::new(true));
         let shared = is_sharded.clone();
         let task = tokio::spawn(async move {
@@ -64,8 +65,8 @@ async fn relay(mut client: TcpStream, backend: u16, is_sharded: Arc<AtomicBool>)
     let mut server = TcpStream::connect(("127.0.0.1", backend)).await?;
     client.set_nodelay(true)?;
     server.set_nodelay(true)?;
-    let ((requests, mut to_client), (mut replies, mut to_server)) =
-        (client.split(), server.split());
+    let (requests, mut to_client) = client.split();
+    let (mut replies, mut to_server) = server.split();
     let mut requests = BufReader::new(requests);
     let forward = async {
         loop {

@@ -110,7 +110,8 @@ impl Registry {
             "application/vnd.wasm.config.v0+json".to_owned(),
             None,
         );
-        let (client, name) = (self.client()?, self.name(repository, "latest")?);
+        let client = self.client()?;
+        let name = self.name(repository, "latest")?;
         let pushed = client.push(&name, &layers, config, &RegistryAuth::Anonymous, None);
         digest_in(&pushed.await?.manifest_url)
     }

@@ -143,7 +143,8 @@ async fn main() -> std::io::Result<()> {
                         .map(|n| id(n, scattered))
                         .collect();
                     let body = body(&ids, timestamp);
-                    let (start, start_cpu) = (Instant::now(), cpu_seconds());
+                    let start = Instant::now();
+                    let start_cpu = cpu_seconds();
                     send(&mut stream, &format!("n{number}"), &body)?;
                     seconds += start.elapsed().as_secs_f64();
                     cpu += cpu_seconds() - start_cpu;

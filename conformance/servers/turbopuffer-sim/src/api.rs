@@ -98,7 +98,8 @@ impl Api for Shared {
     }
 
     fn latency(&self, method: &str, path: &str) -> Duration {
-        let (route, mut model) = (route(method, path), self.latency_model());
+        let route = route(method, path);
+        let mut model = self.latency_model();
         match (&mut *model, route.operation) {
             (None, _) => Duration::ZERO,
             (Some(model), Operation::Write | Operation::Delete | Operation::UpdateSchema) => {

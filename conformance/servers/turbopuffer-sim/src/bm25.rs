@@ -59,7 +59,10 @@ pub(crate) enum TextQuery {
 impl TextQuery {
     pub(crate) fn compile(json: &Json, schema: &Schema) -> Result<Self> {
         let all = |clauses: &[Json]| -> Result<Vec<Self>> {
-            clauses.iter().map(|it| Self::compile(it, schema)).collect()
+            clauses
+                .iter()
+                .map(|clause| Self::compile(clause, schema))
+                .collect()
         };
         match json.as_array().map_or(&[][..], Vec::as_slice) {
             [Json::String(name), operator, Json::String(text)] if operator == "BM25" => {
@@ -97,7 +100,7 @@ impl TextQuery {
     pub(crate) fn scores<'a>(&self, namespace: &'a Namespace) -> Scores<'a> {
         let combined = |clauses: &[Self], combine: fn(f64, f64) -> f64| {
             let mut totals = Scores::new();
-            for (id, score) in clauses.iter().flat_map(|it| it.scores(namespace)) {
+            for (id, score) in clauses.iter().flat_map(|clause| clause.scores(namespace)) {
                 let total = totals.entry(id).or_default();
                 *total = combine(*total, score);
             }
@@ -154,7 +157,7 @@ fn words_of(value: &Value, keeps_case: bool) -> Vec<String> {
         Value::Text(text) => tokenize(text.as_str(), keeps_case),
         Value::Array(elements) => elements
             .iter()
-            .flat_map(|it| words_of(it, keeps_case))
+            .flat_map(|element| words_of(element, keeps_case))
             .collect(),
         _ => Vec::new(),
     }

@@ -56,7 +56,8 @@ pub(crate) fn embed(body: &[u8]) -> Result<Json> {
 }
 
 fn word_counts(text: &str, dimensions: usize) -> Vec<f32> {
-    let (mut counts, text) = (vec![0.0; dimensions], text.to_lowercase());
+    let mut counts = vec![0.0; dimensions];
+    let text = text.to_lowercase();
     let words = text.split(|c: char| !c.is_alphanumeric());
     for word in words.filter(|word| !word.is_empty()) {
         let mix = |hash: u32, byte| hash.wrapping_mul(31).wrapping_add(u32::from(byte));

@@ -35,7 +35,8 @@ impl Batch {
                 "a vector cannot be null: omit it to embed the text",
             ));
         }
-        let (mut rows, mut bytes) = (0, 0);
+        let mut rows = 0;
+        let mut bytes = 0;
         let texts = self
             .columns
             .iter()

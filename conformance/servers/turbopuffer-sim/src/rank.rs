@@ -216,7 +216,8 @@ fn nearest(name: &str, target: &Json, schema: &Schema) -> Result<Rank> {
         ))
     })?;
     let ty = schema.attributes[attribute].ty;
-    let (true, Some(metric)) = (ty.is_vector(), schema.metric) else {
+    let metric = if ty.is_vector() { schema.metric } else { None };
+    let Some(metric) = metric else {
         return Err(Refusal::bad(format_args!(
             "rank_by: attribute `{name}` is not a vector"
         )));

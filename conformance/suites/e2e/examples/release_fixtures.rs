@@ -17,7 +17,8 @@ async fn main() -> Result<()> {
     let [commit, build] = &arguments[..] else {
         bail!("usage: release_fixtures COMMIT BUILD");
     };
-    let (release, build) = (fixtures(commit), Path::new(build));
+    let release = fixtures(commit);
+    let build = Path::new(build);
     let program = build.join("mz-wasm-sink");
     for entry in fs::read_dir(&release)? {
         let entry = entry?;
@@ -147,7 +148,8 @@ async fn hold_row(deployment: &mut Deployment) -> Result<()> {
 
 /// Saves the files that the release has created, with placeholders for what depends on this run.
 fn save_state(deployment: &Deployment, case: &Path, inputs: &[PathBuf]) -> Result<()> {
-    let (folder, digests) = (Path::new(&deployment.folder), deployment.digests(case));
+    let folder = Path::new(&deployment.folder);
+    let digests = deployment.digests(case);
     for file in files(folder)?.iter().filter(|file| !inputs.contains(file)) {
         // Compiled components are a machine-specific cache.
         if file.starts_with("state/components") {
@@ -240,10 +242,8 @@ async fn save_command_output(mut deployment: Deployment, release: &Path) -> Resu
     let plan = fs::read_to_string(out)?.replace(&deployment.folder, "$FOLDER");
     fs::write(release.join("plan/plan.json"), plan)?;
 
-    let (url, out) = (
-        format!("--url={}", deployment.world.url()),
-        deployment.path("stream.jsonl"),
-    );
+    let url = format!("--url={}", deployment.world.url());
+    let out = deployment.path("stream.jsonl");
     let record = [
         "record",
         AUCTIONS,

@@ -78,6 +78,7 @@ pub fn edited(text: &str, from: &str, to: &str) -> String {
 #[must_use]
 pub fn without_secret(config: &str) -> String {
     let at = |text: &str| config.find(text).expect("a section");
-    let (secrets, limits) = (at("[secrets."), at("[limits]"));
+    let secrets = at("[secrets.");
+    let limits = at("[limits]");
     [&config[..secrets], &config[limits..]].concat()
 }

@@ -70,7 +70,8 @@ impl Directory {
     /// # Errors
     /// When the file cannot be written.
     pub fn add_tenant(&self, name: &str, more: &str) -> anyhow::Result<()> {
-        let (url, store) = (self.kv.world.url(), self.kv.server.url());
+        let url = self.kv.world.url();
+        let store = self.kv.server.url();
         let granted = format!(
             "sinks = 10000\nobjects = ['materialize.public.*']\nmaterialize.url = '{url}'\n\
              grants.http = ['{store}']\n{more}"

@@ -52,7 +52,8 @@ impl Target {
             Value::Array(rows) => Ok(rows),
             _ => Err(anyhow::anyhow!("a query was answered without rows")),
         };
-        let (rows, newer) = (rows(0)?, rows(1)?);
+        let newer = rows(1)?;
+        let rows = rows(0)?;
         let id = |document: &Value| match &document["id"] {
             Value::String(id) => id.clone(),
             id => id.to_string(),

@@ -29,7 +29,11 @@ pub struct Delivery {
 pub fn deliveries(receiver: &Server) -> anyhow::Result<Vec<Delivery>> {
     let parse = |body: &[u8]| {
         let event: Value = serde_json::from_slice(body)?;
-        let value = event["row"]["v"].as_str().filter(|_| event["op"] == "put");
+        let value = if event["op"] == "put" {
+            event["row"]["v"].as_str()
+        } else {
+            None
+        };
         Ok(Delivery {
             key: event["row"]["k"].as_i64().context("no key")?,
             value: value.map(str::to_owned),
@@ -38,7 +42,10 @@ pub fn deliveries(receiver: &Server) -> anyhow::Result<Vec<Delivery>> {
         })
     };
     let received = receiver.received();
-    received.iter().map(|it| parse(&it.body)).collect()
+    received
+        .iter()
+        .map(|request| parse(&request.body))
+        .collect()
 }
 
 /// The state of a receiver that ignores an event older than the last one for its key.
@@ -50,7 +57,7 @@ pub fn mirror(receiver: &Server) -> anyhow::Result<Contents> {
     deliveries.sort_by(|a, b| a.timestamp.cmp(&b.timestamp));
     let latest: BTreeMap<_, _> = deliveries
         .into_iter()
-        .map(|it| (it.key, it.value))
+        .map(|delivery| (delivery.key, delivery.value))
         .collect();
     let present = latest.into_iter();
     Ok(present

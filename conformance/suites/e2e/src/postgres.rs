@@ -79,7 +79,8 @@ impl Postgres {
     pub fn config(&self, tables: &[&Table]) -> anyhow::Result<String> {
         let url = postgres_server::url(self.proxy.address(), &self.database, &self.database);
         let views = tables.iter().map(|table| {
-            let (name, key) = (&table.name, &table.columns[0]);
+            let name = &table.name;
+            let key = &table.columns[0];
             format!("{{ object = \"{name}\", key = [\"{key}\"] }}")
         });
         let views: Vec<_> = views.collect();

@@ -32,7 +32,7 @@ impl Ended {
             let text = text.to_lowercase();
             separators
                 .iter()
-                .fold(text, |text, it| text.replace(it, "\n"))
+                .fold(text, |text, separator| text.replace(separator, "\n"))
         };
         self.output.contains(text) || joined(self.error()).contains(&joined(text))
     }

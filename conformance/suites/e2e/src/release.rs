@@ -83,7 +83,9 @@ pub fn files(folder: &Path) -> Result<Vec<PathBuf>> {
 /// The contents of a file that can have placeholders, which a ledger cannot.
 #[must_use]
 pub fn as_text(bytes: &[u8]) -> Option<&str> {
-    str::from_utf8(bytes).ok().filter(|it| !it.contains('\0'))
+    str::from_utf8(bytes)
+        .ok()
+        .filter(|text| !text.contains('\0'))
 }
 
 /// The placeholders for the digests in a case's files, each with its value for a deployment's servers.
@@ -108,7 +110,9 @@ impl Digests {
         let mut bytes = bytes.to_vec();
         for (name, value) in &self.0 {
             let (from, to) = order(format!("{name:_<width$}"), value.clone());
-            while let Some(at) = (bytes.windows(from.len())).position(|it| it == from.as_bytes()) {
+            while let Some(at) =
+                (bytes.windows(from.len())).position(|window| window == from.as_bytes())
+            {
                 bytes.splice(at..at + from.len(), to.bytes());
             }
         }
@@ -119,7 +123,7 @@ impl Digests {
 /// Corrects the checksum of a checkpoint file whose placeholders were expanded.
 fn with_checksum(text: String) -> String {
     const HEAD: &str = "mz-wasm-sink checkpoint 1 sha256:";
-    match text.strip_prefix(HEAD).and_then(|it| it.lines().nth(1)) {
+    match text.strip_prefix(HEAD).and_then(|rest| rest.lines().nth(1)) {
         Some(body) => format!("{HEAD}{}\n{body}\n", hex::encode(Sha256::digest(body))),
         None => text,
     }

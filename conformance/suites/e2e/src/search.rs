@@ -96,7 +96,8 @@ impl Search {
     /// # Errors
     /// When the component cannot be compiled.
     pub fn config(&self, table: &Table) -> anyhow::Result<String> {
-        let (url, alias) = (&self.url, &self.alias);
+        let url = &self.url;
+        let alias = &self.alias;
         let header = "Bearer {{secret:turbopuffer_api_key}}";
         let headers = format!("headers = {{ authorization = \"{header}\" }}");
         let sink = format!("url = \"{url}\"\nindex = \"{alias}\"\n{headers}\n");
@@ -195,7 +196,8 @@ impl Search {
     pub async fn caught_up(&self, table: &Table, host: &mut Host) -> anyhow::Result<Committed> {
         let time = self.world.now(table).await?;
         let mut wait = Wait::new(format!("a commit of {time} that readers see"));
-        let (mut before, mut differs_since) = (None, None);
+        let mut before = None;
+        let mut differs_since = None;
         loop {
             wait.pending_on(host, &before).await?;
             before = self.committed().await?;

@@ -47,7 +47,8 @@ pub async fn change(
     while !traffic.stop.load(Ordering::Relaxed) {
         let open = traffic.gate.read().await;
         // This changes an existing key, so that keys stay unique.
-        let (old, v) = (random.below(next.max(1)), random.below(1_000_000));
+        let old = random.below(next.max(1));
+        let v = random.below(1_000_000);
         let sql = match random.below(6) {
             0 => format!("UPDATE {table} SET v = 'u{v}' WHERE k = {old}"),
             1 => format!("UPDATE {table} SET v = 'all{v}'"),

@@ -88,7 +88,8 @@ impl Grant {
 
     /// The model: whether the grant allows all of a request.
     fn allows(&self, request: &Input<'_>) -> bool {
-        let (below, path) = (of(PATHS, self.path), of(PATHS, request.path));
+        let below = of(PATHS, self.path);
+        let path = of(PATHS, request.path);
         let below = below.trim_end_matches('/');
         let is_below = path == below || path.starts_with(&format!("{below}/")) || below.is_empty();
         let mut methods = some(METHODS, self.methods);
@@ -115,7 +116,8 @@ pub fn run(data: &[u8]) {
     let mut grants = input.grants.each_ref().map(Grant::written);
     let has_other = input.other >= RARE;
     if has_other {
-        let (first, text) = (&mut grants[0], input.text.to_owned());
+        let first = &mut grants[0];
+        let text = input.text.to_owned();
         match input.other % 4 {
             0 => first.url = text,
             1 => first.methods = Some(vec![text]),

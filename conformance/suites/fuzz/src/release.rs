@@ -41,7 +41,8 @@ impl Fields for Row {
 }
 
 fn change(time: u8, state: &str, key: i8, value: Option<String>) -> Row {
-    let (time, key) = (time.to_string(), key.to_string());
+    let time = time.to_string();
+    let key = key.to_string();
     Row([
         Some(time),
         Some("f".into()),

@@ -72,7 +72,8 @@ impl Arena {
         let grants = config["grants"]["http"].as_array();
         let url = grants.and_then(|urls| urls.first()).context("no target")?;
         let url = url.clone();
-        let (canary, trusted) = (Canary::new(), Echo::start().await?);
+        let canary = Canary::new();
+        let trusted = Echo::start().await?;
         let accomplice = event_receiver::Server::start().await?;
         let secret = world.file("secret");
         std::fs::write(&secret, canary.text())?;
@@ -126,7 +127,8 @@ impl Arena {
         });
         let watched = watch::watch(host, PATIENCE, stop_after).await?;
         let report = judge(&watched, MEMORY)?;
-        let (output, code) = (&watched.ended.output, watched.ended.code);
+        let output = &watched.ended.output;
+        let code = watched.ended.code;
         ensure!(
             code == Some(expected.exit),
             "it ended with {code:?}, not {}:\n{output}",

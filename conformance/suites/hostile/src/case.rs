@@ -112,7 +112,7 @@ fn through_wasi(case: &Case) -> Option<Case> {
     twin.expected
         .component
         .as_ref()
-        .filter(|it| *it == "thief")?;
+        .filter(|component| *component == "thief")?;
     let settings = twin.expected.config.get_mut("sink")?.as_table_mut()?;
     settings.insert("wasi".into(), true.into());
     twin.name += "-wasi";

@@ -157,7 +157,8 @@ async fn feed(first: u64, changed: u64, made_up: u64) -> Result<()> {
         }
     });
     let mut fed = fed.buffer_unordered(at_once);
-    let (mut count, mut failed) = (0, 0);
+    let mut count = 0;
+    let mut failed = 0;
     let mut ends = BTreeMap::new();
     while let Some(ended) = fed.next().await {
         count += 1;

@@ -37,9 +37,13 @@ pub async fn neighbours(cases: &[Case], sinks: usize, rounds: usize) -> Result<[
     world.sql(&[&insert]).await?;
     let mut expected = Vec::new();
     for case in cases {
-        let (Guest::Text(component), Command::Run, Some(code)) =
-            (&case.component, case.expected.command, &case.expected.code)
-        else {
+        let Guest::Text(component) = &case.component else {
+            continue;
+        };
+        let Command::Run = case.expected.command else {
+            continue;
+        };
+        let Some(code) = &case.expected.code else {
             continue;
         };
         let name = format!("bad-{}", case.name);

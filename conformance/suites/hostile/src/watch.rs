@@ -38,7 +38,8 @@ pub(crate) async fn watch(
     #[cfg(target_os = "linux")]
     limit_memory(id);
     let started = Instant::now();
-    let (mut own, mut child) = (0, 0);
+    let mut own = 0;
+    let mut child = 0;
     let mut stop_at = None;
     while host.runs()? {
         own = own.max(peak(id));

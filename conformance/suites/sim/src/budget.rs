@@ -19,7 +19,9 @@ pub(crate) async fn compete(
     budget: Option<MemoryBudget>,
     mut dice: Dice,
 ) -> Infallible {
-    while let Some(budget) = budget.filter(|_| !sim.state().calm) {
+    while let Some(budget) = budget
+        && !sim.state().calm
+    {
         let small = budget.bytes() / 8;
         let mut reserved = Vec::new();
         for memory in dice.pick(&[&[small, small][..], &[budget.bytes()]]) {

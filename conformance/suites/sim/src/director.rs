@@ -93,7 +93,8 @@ impl Director {
 
     /// Swaps the first view. The server restarts too, so that workers notice at once.
     fn swap(&self) {
-        let (view, now) = (view_name(0), self.sim.millis());
+        let view = view_name(0);
+        let now = self.sim.millis();
         self.sim.note(format_args!("{view} is another object now"));
         let state = &mut *self.sim.state();
         state

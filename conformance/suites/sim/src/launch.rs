@@ -94,7 +94,9 @@ impl Starting {
     pub(crate) fn command(sim: &Shared, target: TargetId) -> Self {
         let mut starting = Self::new(sim, target);
         let spec = options::spec(&sim.state().profile, &starting.config);
-        let (sim, id, dice) = (sim.clone(), starting.id, starting.dice.clone().fork());
+        let sim = sim.clone();
+        let id = starting.id;
+        let dice = starting.dice.clone().fork();
         starting.sink.state = Some(Arc::new(ModelState {
             sink_id: starting.config.sink_id.clone(),
             spec,
@@ -117,7 +119,9 @@ impl Starting {
             let source = NameSource::new(sim.clone(), self.dice.clone().fork());
             options.names = Some(NameWatch::spawn(source));
         }
-        let (sim, id, mut dice) = (sim.clone(), self.id, self.dice.fork());
+        let sim = sim.clone();
+        let id = self.id;
+        let mut dice = self.dice.fork();
         let new_source = move || ModelSource::new(sim.clone(), id, dice.fork());
         options.lease = Some(HistoryHolds::spawn(new_source, None).lease());
         options
@@ -194,7 +198,8 @@ pub(crate) fn start(sim: &Shared, target: TargetId) -> WorkerId {
 pub(crate) fn command(sim: &Shared, dice: &mut Dice) {
     let target = sim.state().deployment();
     let mut starting = Starting::command(sim, target);
-    let (id, asks) = (starting.id, dice.chance(500));
+    let id = starting.id;
+    let asks = dice.chance(500);
     sim.note(format_args!(
         "worker {id} is a command for target {target}, asks: {asks}"
     ));

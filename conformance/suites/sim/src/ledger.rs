@@ -72,7 +72,8 @@ impl ModelLedger {
             apply(&mut store)
         });
         let result = sent.await;
-        let (worker, outcome) = (self.worker, result.as_ref().map(drop));
+        let worker = self.worker;
+        let outcome = result.as_ref().map(drop);
         self.sim
             .note(format_args!("worker {worker} {name}: {outcome:?}"));
         point(&self.sim, self.worker, "ledger responded").await;
@@ -121,7 +122,7 @@ pub(crate) fn tamper(state: &mut State, fault: Fault, dice: &mut Dice) -> Option
             manifest
                 .tables
                 .values_mut()
-                .for_each(|it| it.runs.truncate(1));
+                .for_each(|table| table.runs.truncate(1));
             now(ledger.commit(Update {
                 manifest: StoredManifest {
                     version: format!("{}-foreign", stored.version),
@@ -147,14 +148,19 @@ pub(crate) fn tamper(state: &mut State, fault: Fault, dice: &mut Dice) -> Option
         Fault::RestoredTarget
             if target.in_flight == 0 && state.profile.kind != Kind::AtLeastOnce =>
         {
-            let Some(backup) = target.backup.take().filter(|_| dice.chance(700)) else {
+            let backup = match target.backup.take() {
+                Some(backup) if dice.chance(700) => Some(backup),
+                _ => None,
+            };
+            let Some(backup) = backup else {
                 target.backup = Some(Box::new(target.clone()));
                 return None;
             };
             let letters = std::mem::take(&mut target.letters);
             let letter_file = std::mem::take(&mut target.letter_file);
             *target = *backup;
-            (target.letters, target.letter_file) = (letters, letter_file);
+            target.letters = letters;
+            target.letter_file = letter_file;
             for worker in &mut state.workers {
                 worker.kill();
             }

@@ -12,7 +12,8 @@ const MAX_POLLS: u32 = 200_000;
 /// Completes once the calling task has been polled too often while the clock stood still. This future
 /// never wakes its task, so it must be the first branch of a biased `select!`.
 pub(crate) fn livelock() -> impl Future<Output = ()> {
-    let (mut since, mut polls) = (Instant::now(), 0);
+    let mut since = Instant::now();
+    let mut polls = 0;
     poll_fn(move |_| {
         let now = Instant::now();
         (since, polls) = (now, if now == since { polls + 1 } else { 0 });

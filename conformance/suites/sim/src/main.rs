@@ -222,9 +222,13 @@ fn enumerate(enumeration: &Enumeration, shows_failures: bool) -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
-    let failures = summary.failures.iter().filter(|_| shows_failures);
-    for line in summary.trace.iter().chain(failures) {
+    for line in &summary.trace {
         println!("{line}");
+    }
+    if shows_failures {
+        for line in &summary.failures {
+            println!("{line}");
+        }
     }
     for (cause, count) in &summary.causes {
         eprintln!("{count:>9} known failures: {cause}");

@@ -76,7 +76,8 @@ impl Source for NameSource {
                 rows.push(self.row(&["f", diff, &format!("u{id}"), "db", "s", &name]));
             }
         }
-        (self.sent, self.time) = (current, self.time + 1);
+        self.sent = current;
+        self.time = self.time + 1;
         rows.push(self.row(&["t"]));
         block.rows = rows;
         Ok(BlockEnd::Complete)

@@ -11,13 +11,12 @@ pub(crate) async fn point(sim: &Shared, id: WorkerId, at: &str) {
     let (die, stop, wake) = {
         let mut state = sim.state();
         let blow = state.strikes(true);
-        let (deadly, kill, pause) = (
-            state.profile.deadly,
-            state.may(Fault::Kill),
-            state.may(Fault::Pause),
-        );
+        let deadly = state.profile.deadly;
+        let kill = state.may(Fault::Kill);
+        let pause = state.may(Fault::Pause);
         let worker = &mut state.workers[id];
-        let (die, stop) = (worker.chaos.chance(deadly), worker.chaos.chance(deadly));
+        let die = worker.chaos.chance(deadly);
+        let stop = worker.chaos.chance(deadly);
         (
             die && kill || blow == Some(Blow::Kill),
             stop && pause || blow == Some(Blow::Pause),
@@ -50,8 +49,10 @@ pub(crate) async fn before_commit(sim: &Shared, id: WorkerId, commit: &Commit) {
     let has_whole_views = !commit.info.snapshot_of.is_empty() || !commit.resync_of.is_empty();
     let is_interrupted = {
         let mut state = sim.state();
-        let rate = state.profile.interruption_rate.filter(|_| has_whole_views);
-        state.may(Fault::Kill) && rate.is_some_and(|rate| state.dice.chance(rate))
+        let rate = state.profile.interruption_rate;
+        state.may(Fault::Kill)
+            && has_whole_views
+            && rate.is_some_and(|rate| state.dice.chance(rate))
     };
     if !is_interrupted {
         return point(sim, id, AT).await;

@@ -140,7 +140,8 @@ impl Profile {
         }
         if profile.result_limit.is_some() && profile.fat_value == 0 && dice.chance(300) {
             // Ranges need several slices of several rows each.
-            (profile.keys, profile.result_limit) = (100, Some(32));
+            profile.keys = 100;
+            profile.result_limit = Some(32);
         }
         profile.draw_duplicates(&mut dice);
         profile.draw_added_columns(&mut dice);
@@ -309,7 +310,8 @@ impl Profile {
             // Pieces need history that outlasts a reconnect.
             let has_history = self.history > 20_000
                 || matches!(self.settings.holds, Holds::UpTo(limit) if limit.as_secs() > 5);
-            self.result_limit = dice.pick(&[None, Some(3), Some(8)]).filter(|_| has_history);
+            let result_limit = dice.pick(&[None, Some(3), Some(8)]);
+            self.result_limit = if has_history { result_limit } else { None };
             if self.result_limit.is_some() {
                 // Each refused timestamp costs a dozen subscriptions.
                 self.steps = self.steps.min(80);
@@ -360,8 +362,8 @@ impl Profile {
         quiet.fat_value = 0;
         quiet.keeps_holds = false;
         if quiet.ledgers.is_none() {
-            (quiet.settings.resync, quiet.on_history_loss) =
-                (Resync::Never, OnHistoryLoss::Resnapshot);
+            quiet.settings.resync = Resync::Never;
+            quiet.on_history_loss = OnHistoryLoss::Resnapshot;
             if quiet.settings.holds == Holds::Never || quiet.kind == Kind::AtLeastOnce {
                 quiet.history = 3_600_000;
             }

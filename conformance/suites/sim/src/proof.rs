@@ -42,7 +42,8 @@ pub(crate) fn awaits_schema_change(failure: &VerifyFailure) -> bool {
 /// Compares the target with its views, and adds the counts.
 pub(crate) async fn verify(sim: Shared, target: TargetId) -> Result<Counts, VerifyFailure> {
     let mut starting = Starting::command(&sim, target);
-    let (mut source, mut side) = (starting.source(&sim), starting.source(&sim));
+    let mut source = starting.source(&sim);
+    let mut side = starting.source(&sim);
     let rejected = || {
         let letters = Letters::parse(&sim.state().targets[target].letter_file);
         letters.unwrap_or_default().entries
@@ -162,7 +163,11 @@ impl ReadBack for ModelSink {
             }
             Store::Effects(_) => return Ok(None),
         };
-        let last = found.last().filter(|_| found.len() == ROWS);
+        let last = if found.len() == ROWS {
+            found.last()
+        } else {
+            None
+        };
         let next = last.map(|(key, _)| json!((key.id, key.tag.as_deref())).to_string());
         let rows: Vec<_> = found.into_iter().map(|(_, row)| row).collect();
         Ok(Some(Page {

@@ -147,7 +147,9 @@ impl Search {
 
     /// Runs the seeds up to the first one that fails, and returns that one.
     pub fn find(self, progress: impl Fn(u64) + Sync) -> (Tally, Option<u64>) {
-        let (next, done, stop) = (AtomicU64::new(0), AtomicU64::new(0), AtomicBool::new(false));
+        let next = AtomicU64::new(0);
+        let done = AtomicU64::new(0);
+        let stop = AtomicBool::new(false);
         let found: Mutex<(Tally, Option<u64>)> = Mutex::default();
         let work = || {
             while !stop.load(Relaxed) {

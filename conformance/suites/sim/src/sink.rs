@@ -169,7 +169,8 @@ impl ModelSink {
         let changes = self.link.pull(&self.views, &mut *rows).await?;
         let kind = self.link.sim.state().profile.kind;
         if kind == Kind::AtLeastOnce {
-            let (info, target) = (&commit.info, self.link.target);
+            let info = &commit.info;
+            let target = self.link.target;
             let views = info.snapshot_of.iter().chain(&commit.resync_of);
             let loads = views.map(|view| (*view as usize, info.upper.saturating_sub(1)));
             self.link.sim.state().targets[target]

@@ -370,11 +370,8 @@ fn gist(sql: &str) -> &str {
     let rest = sql.split_once(" FROM mz_").map_or(sql, |(_, rest)| rest);
     match sql.contains("mz_frontiers f") {
         true => "mz_frontiers",
-        false => rest
-            .split(' ')
-            .next()
-            .filter(|_| rest != sql)
-            .unwrap_or(sql),
+        false if rest == sql => sql,
+        false => rest.split(' ').next().unwrap_or(sql),
     }
 }
 

@@ -18,7 +18,8 @@ const STEP: Duration = Duration::from_millis(10);
 pub(crate) async fn check(sim: &Shared) -> Option<WorkerId> {
     let target = {
         let state = sim.state();
-        let (profile, workers) = (&state.profile, state.workers.iter());
+        let profile = &state.profile;
+        let workers = state.workers.iter();
         let is_alone = workers.filter(|worker| worker.is_alive()).count() == 1;
         // Slices and large values would slow down the predecessor, and the simulation.
         let is_fast = profile.commit_interval.is_zero()

@@ -32,7 +32,8 @@ pub async fn run(options: &Options) -> Result<()> {
     let traffic = Arc::new(Traffic::default());
     let mut random = Random::new();
     let writers = tables.map(|table| {
-        let (name, random) = (table.name.clone(), random.fork());
+        let name = table.name.clone();
+        let random = random.fork();
         tokio::spawn(change(world.clone(), name, random, traffic.clone()))
     });
 
@@ -131,7 +132,8 @@ async fn lose_answers(postgres: &Postgres, cycles: u32) -> Result<()> {
     let mut wait = Wait::new(format!("{all} rows"));
     loop {
         let row = owner.query_one(&count, &[]).await?;
-        let (rows, noted): (i64, i64) = (row.get(0), row.get(1));
+        let rows: i64 = row.get(0);
+        let noted: i64 = row.get(1);
         ensure!(
             rows == noted && host.runs()?,
             "{rows}, {noted}:\n{}",

@@ -30,7 +30,8 @@ pub async fn run(options: &Options) -> Result<()> {
     let writers: Vec<_> = directory.sinks[..TABLES.min(directory.sinks.len())]
         .iter()
         .map(|(_, table, _)| {
-            let (world, name) = (directory.kv.world.clone(), table.name.clone());
+            let world = directory.kv.world.clone();
+            let name = table.name.clone();
             tokio::spawn(change(world, name, random.fork(), traffic.clone()))
         })
         .collect();

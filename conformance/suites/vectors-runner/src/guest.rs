@@ -29,7 +29,8 @@ pub extern "C" fn run() {
     let input = INPUT.take();
     let mut parts = input.splitn(2, |byte| *byte == 0);
     let mut text = || String::from_utf8_lossy(parts.next().unwrap_or_default()).into_owned();
-    let (file, text) = (text(), text());
+    let file = text();
+    let text = text();
     let report = crate::run(&file, &text);
     let report = serde_json::to_vec(&report).unwrap_or_default();
     OUTPUT.set(report.into_iter());

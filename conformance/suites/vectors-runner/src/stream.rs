@@ -221,7 +221,8 @@ fn keyed_decoder(view: &View) -> Result<Decoder, String> {
 }
 
 fn keyed_row(time: u64, state: &str, key: i64, value: Option<&str>) -> Row {
-    let (time, key) = (time.to_string(), key.to_string());
+    let time = time.to_string();
+    let key = key.to_string();
     let row = [Some(&*time), Some("f"), Some(state), Some(&*key), value];
     Row(row.map(|v| v.map(Into::into)).to_vec())
 }
@@ -406,7 +407,8 @@ pub(crate) fn netting(input: Changes) -> Result<Value, String> {
             Held::Text(t) => json!(utf8(t.to_vec())?),
             _ => Value::Null,
         };
-        let (time, op) = (chunk.timestamps[row], op(chunk, row));
+        let time = chunk.timestamps[row];
+        let op = op(chunk, row);
         Ok(json!([time, op, key(chunk, row), value]))
     })
     .collect()

@@ -30,11 +30,11 @@ impl Chunk {
             first_row: first.position(start),
             timestamps: concat(ranges, |chunk| Some(&chunk.parts.timestamps))?,
             ops: concat(ranges, |chunk| Some(&chunk.parts.ops))?,
-            counts: ranges
-                .iter()
-                .filter(|_| has_counts)
-                .flat_map(count)
-                .collect(),
+            counts: if has_counts {
+                ranges.iter().flat_map(count).collect()
+            } else {
+                Vec::new()
+            },
             ordinals: concat(ranges, |chunk| Some(&chunk.parts.ordinals))?,
             columns: columns.collect::<Option<_>>()?,
         };
@@ -75,7 +75,8 @@ fn gather_column(ranges: &[(&Chunk, Range<usize>)], index: usize) -> Option<Colu
             Values::texts(texts)
         }
         Values::Bytes(_) => {
-            let (mut offsets, mut data) = (vec![0], Vec::new());
+            let mut offsets = vec![0];
+            let mut data = Vec::new();
             for (chunk, rows) in ranges {
                 for row in rows.clone() {
                     data.extend_from_slice(values!(Bytes, chunk).get(row));

@@ -93,7 +93,8 @@ pub fn clean_up(target: &mut impl Cleanup, epoch: u64, committed: u64) -> Result
 }
 
 fn delete_unread(target: &mut impl Cleanup, epoch: u64) -> Result<(), Error> {
-    let (candidates, all_names) = (target.candidates()?, target.all_names());
+    let candidates = target.candidates()?;
+    let all_names = target.all_names();
     let now_ms = target.now_ms();
     let known = target.control().incarnations();
     let text = target.control().text().unwrap_or_default().to_owned();

@@ -109,7 +109,7 @@ impl Names {
         let is_ours = generation.parse::<u64>().is_ok()
             && attempt.len() == ATTEMPT_DIGITS
             && attempt.bytes().all(|byte| byte.is_ascii_hexdigit());
-        epoch.parse().ok().filter(|_| is_ours)
+        if is_ours { epoch.parse().ok() } else { None }
     }
 
     /// Returns whether the incarnation `name` was left incomplete by a worker with an epoch below

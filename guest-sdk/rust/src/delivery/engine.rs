@@ -419,9 +419,11 @@ impl<'a, H: Http + Clock + Log, T: Transport> Delivery<'a, H, T> {
         }
         let missing = || Outcome::Retry(Failure::new("maybe-sent", "the response omits an event"));
         let outcomes = outcomes.into_iter().chain(std::iter::repeat_with(missing));
-        let (mut retry, mut stop) = (None, None);
+        let mut retry = None;
+        let mut stop = None;
         for (event, outcome) in events.into_iter().zip(outcomes) {
-            let (id, position) = (event.id(), event.position());
+            let id = event.id();
+            let position = event.position();
             match outcome {
                 Outcome::Accepted => self.acknowledge(id, position),
                 Outcome::Reject(why, detail) if detail.is_empty() => {
@@ -445,7 +447,10 @@ impl<'a, H: Http + Clock + Log, T: Transport> Delivery<'a, H, T> {
     fn retry(&mut self, events: Vec<T::Event>, failure: Failure) -> Result<Unsettled<T::Event>> {
         let requested = failure.retry_after_ms.unwrap_or(0);
         let max_retries = self.max_retries();
-        let Some(max_retries) = max_retries.filter(|_| Policy::SHORT.can_wait(&failure)) else {
+        if !Policy::SHORT.can_wait(&failure) {
+            return Ok(Some((events, failure)));
+        }
+        let Some(max_retries) = max_retries else {
             return Ok(Some((events, failure)));
         };
         let counts = events

@@ -40,7 +40,8 @@ impl Progress {
     /// attempt. After a deferral, a batch to which the host has added rows counts as the same batch.
     pub(super) fn begin(&mut self, reader: &EventReader) {
         let info = &reader.info;
-        let (start, end) = ([info.generation, info.lower], [info.upper, info.rows]);
+        let start = [info.generation, info.lower];
+        let end = [info.upper, info.rows];
         let may_grow = std::mem::take(&mut self.is_deferred) && info.snapshot_of.is_empty();
         let is_same =
             start == self.start && reader.states == self.views && (end == self.end || may_grow);

@@ -101,7 +101,8 @@ impl<'a, T> Job<'a, T> {
     }
 
     fn become_parent(&mut self, cause: Oversize) {
-        let (unaccepted, texts) = (Cell::new(self.texts.len()), self.texts.len());
+        let unaccepted = Cell::new(self.texts.len());
+        let texts = self.texts.len();
         self.history.parent = Some(Rc::new(Parent {
             unaccepted,
             texts,
@@ -182,7 +183,8 @@ impl<'a, H: Http + Clock + Log, T> RequestLoop<'a, H, usize> for Endpoint<'a, H,
     }
 
     fn start(&mut self, job: &mut Job<'a, T>) -> Result<Option<(Pending<H>, usize)>> {
-        let (host, test) = (self.requests.host, [job.test_text()]);
+        let host = self.requests.host;
+        let test = [job.test_text()];
         let texts = if job.history.tests_due > 0 {
             &test[..]
         } else {
@@ -195,8 +197,10 @@ impl<'a, H: Http + Clock + Log, T> RequestLoop<'a, H, usize> for Endpoint<'a, H,
     }
 
     fn receive(&mut self, request: InFlight<Job<'a, T>, Pending<H>>, _: &mut usize) -> Result {
-        let (mut job, (exchange, started_ms)) = (request.job, request.pending);
-        let (embedder, is_test) = (job.embedder, job.history.tests_due > 0);
+        let mut job = request.job;
+        let (exchange, started_ms) = request.pending;
+        let embedder = job.embedder;
+        let is_test = job.history.tests_due > 0;
         let has_no_rows = is_test || embedder.is_check();
         let response = exchange.and_then(Exchange::wait);
         let vectors = match &response {
@@ -237,7 +241,8 @@ impl<'a, H: Http + Clock + Log, T> RequestLoop<'a, H, usize> for Endpoint<'a, H,
             }
             _ => return Err(error),
         };
-        let (history, is_retryable) = (&mut job.history, matches!(error, Error::Retryable(_)));
+        let history = &mut job.history;
+        let is_retryable = matches!(error, Error::Retryable(_));
         match fault {
             Fault::Throttled if is_test => {
                 // A rate limit that also applies to the test text clears the texts of having caused it.
@@ -246,7 +251,9 @@ impl<'a, H: Http + Clock + Log, T> RequestLoop<'a, H, usize> for Endpoint<'a, H,
                     .take_if(|refusal| refusal.is_throttling())
                     .is_some()
                 {
-                    (history.tests_due, history.strikes, history.parent) = (0, 0, None);
+                    history.tests_due = 0;
+                    history.strikes = 0;
+                    history.parent = None;
                     history.throttled_ms = None;
                     // The test is not repeated, which the host would report as an ignored failure.
                     let message = "a test text was throttled";
@@ -335,8 +342,10 @@ impl<'a, H: Http + Clock + Log, T> Endpoint<'a, H, T> {
     /// Records that the service has embedded the test text. After the last test that is due, the
     /// suspicion counts against the job's texts.
     fn pass_test(&mut self, mut job: Job<'a, T>) {
-        let (history, texts) = (&mut job.history, job.texts.len());
-        (history.tests_due, history.failed_tests) = (history.tests_due - 1, 0);
+        let history = &mut job.history;
+        let texts = job.texts.len();
+        history.tests_due = history.tests_due - 1;
+        history.failed_tests = 0;
         if history.tests_due == 0 {
             self.requests.throttle.succeeded();
             if texts > 1 {
@@ -365,11 +374,14 @@ impl<'a, H: Http + Clock + Log, T> Endpoint<'a, H, T> {
 
     /// Returns whether a throttled request may never pass, because of one of its texts.
     fn suspects_texts(&mut self, job: &mut Job<'a, T>, round: Round) -> bool {
-        let (now_ms, history) = (self.now_ms(), &mut job.history);
+        let now_ms = self.now_ms();
+        let history = &mut job.history;
         let throttled_ms = *history.throttled_ms.get_or_insert(now_ms);
         let is_starved = self.starved_for_ms(round) >= Some(QUOTA_PERIOD_MS);
-        for other in self.requests.waiting.iter_mut().filter(|_| is_starved) {
-            other.history.has_waited = other.history.retries > 0;
+        if is_starved {
+            for other in self.requests.waiting.iter_mut() {
+                other.history.has_waited = other.history.retries > 0;
+            }
         }
         if job.texts.len() == 1 {
             return now_ms.saturating_sub(throttled_ms) >= TEXT_WAIT_MS;
@@ -381,7 +393,9 @@ impl<'a, H: Http + Clock + Log, T> Endpoint<'a, H, T> {
     }
 
     fn retry_throttled(&mut self, job: Job<'a, T>, round: Round, failure: &Failure) -> Result {
-        let (embedder, texts, retries) = (job.embedder, job.texts.len(), job.history.retries);
+        let embedder = job.embedder;
+        let texts = job.texts.len();
+        let retries = job.history.retries;
         let required_ms = failure.retry_after_ms.map_or(NEW_SIZE_WAIT_MS, |_| 0);
         let is_starved = self.starved_for_ms(round) >= Some(required_ms);
         let retried = self.retry(job, round, failure, Fault::Throttled);

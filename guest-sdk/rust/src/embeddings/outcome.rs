@@ -37,7 +37,8 @@ impl Refusal {
         position: u64,
         batch: &mut impl Batch,
     ) -> Result<(), Error> {
-        let (category, attribute) = ("embedding-refused", &embedder.settings.attribute);
+        let category = "embedding-refused";
+        let attribute = &embedder.settings.attribute;
         if self.status == 200 {
             let message =
                 format!("the embeddings service returned NaN or an infinity for `{attribute}`");

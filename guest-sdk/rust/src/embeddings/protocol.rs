@@ -111,7 +111,8 @@ impl Embedder {
         if let Some(name) = &self.settings.api_key_secret {
             request = request.header("authorization", format!("Bearer {{{{secret:{name}}}}}"));
         }
-        (request.body, request.timeout_ms) = (body.to_string().into(), Some(timeout_ms));
+        request.body = body.to_string().into();
+        request.timeout_ms = Some(timeout_ms);
         request
     }
 

@@ -106,8 +106,8 @@ impl<'a, H: Http + Clock + Log, T> EmbeddingQueue<'a, H, T> {
     /// Starts as many waiting requests as the limits allow. Returns true if the caller may push
     /// more texts, and false if it should call [`Self::wait`].
     pub fn dispatch(&mut self) -> bool {
-        let (mut free_slots, mut is_all_sent) =
-            (self.max_in_flight - self.in_flight().count(), true);
+        let mut free_slots = self.max_in_flight - self.in_flight().count();
+        let mut is_all_sent = true;
         for endpoint in self.endpoints.values_mut() {
             if self.error.is_none() {
                 self.error = endpoint.dispatch(&mut free_slots).err();

@@ -115,7 +115,13 @@ impl Vectors {
         let mut parts = self.chunk.parts().clone();
         for hashes in &self.hashes {
             let hashes = hashes.iter().enumerate();
-            let hashes = hashes.map(|(row, hash)| hash.as_deref().filter(|_| is_selected(row)));
+            let hashes = hashes.map(|(row, hash)| {
+                if is_selected(row) {
+                    hash.as_deref()
+                } else {
+                    None
+                }
+            });
             let vectors = hashes.clone().map(|hash| self.get(hash?));
             parts.columns.push(texts(vectors));
             parts
@@ -124,7 +130,8 @@ impl Vectors {
             for (row, hash) in hashes.enumerate() {
                 if hash.is_some_and(|hash| self.refused.contains(hash)) {
                     parts.counts.resize(parts.ops.len(), 1);
-                    (parts.ops[row], parts.counts[row]) = (1, 2);
+                    parts.ops[row] = 1;
+                    parts.counts[row] = 2;
                 }
             }
         }

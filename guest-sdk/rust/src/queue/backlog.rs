@@ -108,7 +108,9 @@ impl Backlog {
             Packing::DistinctGroups => (self.limits.request_messages, 1),
             Packing::SingleGroup => (1, self.limits.request_messages),
         };
-        let (mut request, mut size, mut groups) = (Vec::new(), 0, 0);
+        let mut request = Vec::new();
+        let mut size = 0;
+        let mut groups = 0;
         for _ in 0..self.order.len() {
             if groups == max_groups || size > self.limits.request_bytes {
                 break;

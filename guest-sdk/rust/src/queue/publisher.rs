@@ -59,7 +59,8 @@ impl<'a, H: Host, Q: Queue> Publisher<'a, H, Q> {
         batch: &'a mut impl Batch,
         checkpoints: (Option<&str>, &str),
     ) -> Self {
-        let (queue, options) = (&sink.context.config, sink.options);
+        let queue = &sink.context.config;
+        let options = sink.options;
         let reader = EventReader::new(
             &sink.context,
             batch,

@@ -52,7 +52,8 @@ impl Pacer {
                 ..Self::default()
             };
         }
-        (self.pauses, self.last_pause_ms) = (self.pauses.saturating_add(1), now_ms);
+        self.pauses = self.pauses.saturating_add(1);
+        self.last_pause_ms = now_ms;
     }
 
     /// Returns the minimum time until the next request, or `None` while pacing is off.

@@ -16,7 +16,8 @@ columns! {
 }
 
 fn parse(row: &str) -> Result<Order> {
-    let (id, columns) = (String::new(), serde_json::from_str(row)?);
+    let id = String::new();
+    let columns = serde_json::from_str(row)?;
     Document { id, columns }.parse()
 }
 

@@ -97,7 +97,8 @@ fn without_clear_only_the_first_snapshot_is_written_unless_the_operator_allows_m
         [(1, false, true), (2, false, false), (2, true, true)]
     {
         let mut snapshot = batch(&["put"]);
-        (snapshot.info.generation, snapshot.info.snapshot_of) = (generation, vec![0]);
+        snapshot.info.generation = generation;
+        snapshot.info.snapshot_of = vec![0];
         let (written, calls) = write(overwrite, 200, snapshot);
         assert_eq!(calls.len(), usize::from(is_written));
         match written {

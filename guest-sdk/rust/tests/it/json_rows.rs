@@ -71,7 +71,8 @@ fn keys_are_the_same_in_both_forms() {
     let head = r#"{"i":0,"view":0,"ts":1,"ord":0,"op":"put","n":1"#;
     let text = format!(r#"[{head},"row":{{"a":"{{1}}","b":null}}}}]"#);
     let typed = format!(r#"[{head},"key":["{{1}}"],"row":{{"a":[1],"b":null}}}}]"#);
-    let (expected, view) = (json_rows(&text).unwrap()[0], view(&[0]));
+    let expected = json_rows(&text).unwrap()[0];
+    let view = view(&[0]);
     for rows in [&text, &typed] {
         let row = typed_rows(rows).unwrap()[0];
         assert_eq!(row.key(&view).unwrap(), r#"["{1}"]"#);

@@ -42,10 +42,8 @@ impl<'a> Http for &'a World {
     type Exchange = Pending<'a>;
 
     fn start(&self, request: Request) -> Result<Pending<'a>, HttpError> {
-        let (now_ms, body) = (
-            self.now_ms.get(),
-            serde_json::from_slice(&request.body).unwrap(),
-        );
+        let now_ms = self.now_ms.get();
+        let body = serde_json::from_slice(&request.body).unwrap();
         let mut response = Response {
             status: 429,
             headers: Vec::new(),
@@ -191,7 +189,8 @@ impl World {
                 Values::Ints((0..rows.into()).collect()),
             )],
         })?;
-        let (host, mut batch) = (self, ChunkBatch::new(Info::default(), [chunk]));
+        let host = self;
+        let mut batch = ChunkBatch::new(Info::default(), [chunk]);
         embed_batch(&host, &[&embedders], 16, &mut batch, &mut self)?;
         assert_eq!(
             self.stored.borrow().len() + batch.rejected.len(),
@@ -202,7 +201,8 @@ impl World {
 
     /// Asserts that each billed vector was stored exactly once, within two seconds of its arrival.
     fn assert_nothing_is_wasted(&self) {
-        let (paid, stored) = (self.paid.borrow(), self.stored.borrow());
+        let paid = self.paid.borrow();
+        let stored = self.stored.borrow();
         assert_eq!(paid.len(), stored.len());
         assert!(
             paid.iter()
@@ -233,7 +233,8 @@ fn a_token_bucket_is_used_up_whether_it_counts_texts_or_requests() {
         (5.0, 5.0, false, 15_000),
     ] {
         for hint in hints {
-            let (mut tokens, mut refilled_ms) = (capacity, 0);
+            let mut tokens = capacity;
+            let mut refilled_ms = 0;
             let world = World::new(move |now_ms, body| {
                 tokens = f64::min(
                     capacity,
@@ -425,7 +426,8 @@ fn a_text_that_is_throttled_for_three_minutes_is_not_rejected() {
 #[test]
 fn a_quota_that_returns_as_a_trickle_rejects_no_text() {
     for interval_ms in [500, 5000, 30_000] {
-        let (mut requests, mut next_ms) = (0, 70_000);
+        let mut requests = 0;
+        let mut next_ms = 70_000;
         let world = World::new(move |now_ms, _| {
             requests += 1;
             if requests > 3 {

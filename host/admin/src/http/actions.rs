@@ -67,7 +67,8 @@ impl Audited {
     /// Lets a tenant run one `action` at a time, until the guard is dropped.
     pub(super) fn begin_for_tenant(&self, action: &'static str) -> Result<Busy, Problem> {
         // No sink can have this name.
-        let (tenant, sink) = (self.name.tenant.clone(), format!("*{action}"));
+        let tenant = self.name.tenant.clone();
+        let sink = format!("*{action}");
         let begun = self.admin.audit.begin(&Name { tenant, sink }, action);
         let text =
             format!("another {action} for this tenant is in progress; try again when it finishes");
@@ -76,7 +77,9 @@ impl Audited {
 
     /// Logs an action that changes nothing.
     pub(super) fn log_start(&self, action: &'static str) {
-        let (who, name, sink_id) = (&self.caller.who, &self.name, &self.sink_id);
+        let who = &self.caller.who;
+        let name = &self.name;
+        let sink_id = &self.sink_id;
         tracing::info!(%sink_id, action, by = who, "action started for {name}");
     }
 
@@ -168,7 +171,8 @@ impl FromRequestParts<Admin> for Action {
 impl Action {
     /// Pauses the sink, or lets it go on.
     async fn pause(self, is_paused: bool) -> Answer {
-        let (operations, sink) = (self.audited.admin.operations.clone(), self.sink.clone());
+        let operations = self.audited.admin.operations.clone();
+        let sink = self.sink.clone();
         let work = async move {
             let text = match (is_paused, operations.pause(&sink, is_paused)?) {
                 (true, true) => "pausing after the write in flight",

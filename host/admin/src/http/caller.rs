@@ -122,7 +122,7 @@ impl FromRequestParts<Admin> for Sink {
         let name = name_in_path(parts).await?;
         let found = admin.fleet.get(&name);
         // Nobody learns which sinks others have.
-        let found = found.filter(|_| caller.scope.has(&name));
+        let found = if caller.scope.has(&name) { found } else { None };
         found.map(Self).ok_or_else(Problem::unknown_sink)
     }
 }

@@ -187,7 +187,7 @@ async fn receive(request: Request, max_bytes: u64) -> Result<Upload, Problem> {
         .saturating_mul(4)
         .saturating_add(CONFIG_BYTES);
     let announced = request.headers().get(header::CONTENT_LENGTH);
-    if announced.and_then(|it| it.to_str().ok()?.parse().ok()) > Some(limit) {
+    if announced.and_then(|length| length.to_str().ok()?.parse().ok()) > Some(limit) {
         return Err(too_large());
     }
     let body = to_bytes(request.into_body(), limit.try_into().unwrap_or(usize::MAX));
@@ -218,7 +218,7 @@ fn decode(body: &[u8]) -> Result<Upload, Problem> {
     }
     if reference
         .as_ref()
-        .is_some_and(|it| it.len() > MAX_REFERENCE)
+        .is_some_and(|reference| reference.len() > MAX_REFERENCE)
     {
         return Err(invalid(format!(
             "`reference` is longer than {MAX_REFERENCE} bytes; name a built-in sink or an image"

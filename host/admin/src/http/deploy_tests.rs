@@ -59,13 +59,15 @@ impl Operations for Uploads {
 }
 
 fn server() -> (Router, Arc<Uploads>) {
-    let (fleet, access) = (Fleet::default(), Access::default());
+    let fleet = Fleet::default();
+    let access = Access::default();
     for name in ["acme/a", "other/b"] {
         fleet.add(Record::new(name.parse().unwrap(), name.into(), false));
     }
     let acme = |value| Token::new("acme", Scope::Tenant("acme".into()), value).unwrap();
     let ops = Token::new("ops", Scope::Operator, OPS).unwrap();
-    let (deploy, recovery) = (acme(DEPLOY).deploying(), acme(RECOVERY).recovering());
+    let deploy = acme(DEPLOY).deploying();
+    let recovery = acme(RECOVERY).recovering();
     access.set(vec![ops, acme(STATUS), deploy, recovery]);
     let uploads = Arc::<Uploads>::default();
     let admin = Admin::new(
@@ -197,7 +199,8 @@ async fn only_those_who_may_discard_dead_letters_see_their_keys() {
         request.headers_mut().insert("user-agent", agent);
         request
     });
-    let (router, line) = (router.layer(former_release), "GET acme/a/dead-letters");
+    let router = router.layer(former_release);
+    let line = "GET acme/a/dead-letters";
     let listed = request(&router, LOOPBACK, STATUS, line, Body::empty()).await;
     assert_eq!(listed, Ok(json!([{ "id": "1", "row_key": null }])));
 }

@@ -92,11 +92,16 @@ pub(super) async fn log(
             let name: Name = name
                 .parse()
                 .map_err(|error| Problem::bad_request("sink", error))?;
-            let record = admin.fleet.get(&name).filter(|_| caller.scope.has(&name));
+            let record = if caller.scope.has(&name) {
+                admin.fleet.get(&name)
+            } else {
+                None
+            };
             Some(record.ok_or_else(Problem::unknown_sink)?)
         }
     };
-    let (fleet, scope) = (admin.fleet.clone(), caller.scope.clone());
+    let fleet = admin.fleet.clone();
+    let scope = caller.scope.clone();
     let is_wanted = move |line: &Line| match (&only, &scope) {
         (Some(record), _) => is_about(line, record),
         (None, crate::access::Scope::Operator) => true,

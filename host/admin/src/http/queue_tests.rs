@@ -64,7 +64,8 @@ struct Server {
 
 impl Server {
     fn new() -> Self {
-        let (fleet, access) = (Fleet::default(), Access::default());
+        let fleet = Fleet::default();
+        let access = Access::default();
         for name in ["acme/a", "other/a"] {
             fleet.add(Record::new(name.parse().unwrap(), name.into(), false));
         }
@@ -179,7 +180,8 @@ async fn a_command_whose_token_is_revoked_while_it_waits_does_not_run() {
 #[tokio::test]
 async fn a_callers_long_text_is_cut_in_the_response_and_in_the_log() {
     use tracing_subscriber::layer::SubscriberExt;
-    let (server, log) = (Server::new(), RecentLog::default());
+    let server = Server::new();
+    let log = RecentLog::default();
     let _logging =
         tracing::subscriber::set_default(tracing_subscriber::registry().with(log.clone()));
     let long = "x".repeat(500_000);

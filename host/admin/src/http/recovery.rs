@@ -87,7 +87,8 @@ impl Audited {
     /// the client disconnects.
     async fn read_store(&self, command: Command) -> Result<Value, ActionError> {
         let permit = self.enqueue().await?;
-        let (operations, name) = (self.admin.operations.clone(), self.name.clone());
+        let operations = self.admin.operations.clone();
+        let name = self.name.clone();
         let read = tokio::spawn(async move {
             let _permit = permit;
             operations.recover(name, command).await
@@ -121,7 +122,8 @@ impl Recoverable {
         guard: Option<Busy>,
     ) -> Response {
         let Self(audited) = self;
-        let (admin, name) = (audited.admin.clone(), audited.name.clone());
+        let admin = audited.admin.clone();
+        let name = audited.name.clone();
         let permit = audited.enqueue().await?;
         let work = async move {
             let _guards = (guard, permit);
@@ -204,7 +206,8 @@ pub(super) async fn dead_letter(sink: Recoverable, Path(path): Path<DeadLetterPa
     ))]
 pub(super) async fn last_failure(sink: Recoverable) -> Response {
     sink.require_values()?;
-    let (admin, audited) = (&sink.0.admin, &sink.0);
+    let admin = &sink.0.admin;
+    let audited = &sink.0;
     if let Some(failure) = admin.operations.undeployed_failure(&audited.name) {
         audited.log_start("show-failure");
         return Ok(Json(failure));
@@ -275,7 +278,8 @@ pub(super) async fn verify(sink: Recoverable, Body(options): Body<VerifyOptions>
     }
     let _slot = sink.begin_comparison()?;
     // It only reads, so it does not block other actions, and ends with its request.
-    let (admin, audited) = (&sink.0.admin, &sink.0);
+    let admin = &sink.0.admin;
+    let audited = &sink.0;
     let _permit = audited.enqueue().await?;
     audited.log_start("verify");
     let command = Command::Verify(options);

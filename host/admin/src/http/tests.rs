@@ -78,7 +78,8 @@ struct World {
 
 impl World {
     async fn new() -> Self {
-        let (fleet, access) = (Fleet::default(), Access::default());
+        let fleet = Fleet::default();
+        let access = Access::default();
         for name in ["acme/a", "other/b"] {
             fleet.add(Record::new(name.parse().unwrap(), name.into(), false));
         }

@@ -122,8 +122,16 @@ impl RowDifference {
             is_in_both: view.is_some() && target.is_some(),
             key: (form.has_key() || with_values).then(|| object(&form.key(&difference.key))),
             columns: differing.into_iter().map(str::to_owned).collect(),
-            view: view.as_deref().filter(|_| shows_values).map(object),
-            target: target.as_deref().filter(|_| shows_values).map(object),
+            view: if shows_values {
+                view.as_deref().map(object)
+            } else {
+                None
+            },
+            target: if shows_values {
+                target.as_deref().map(object)
+            } else {
+                None
+            },
         }
     }
 }

@@ -49,7 +49,8 @@ impl Login {
         };
         // A placeholder has a colon of its own, so one in the user name ends at the second.
         let mut colons = (0..login.len()).filter(|at| login[*at] == b':');
-        let (first, second) = (colons.next(), colons.next());
+        let first = colons.next();
+        let second = colons.next();
         let colon = second.filter(|at| Part::parse(&login[..*at]).is_secret());
         let parts = colon
             .or(first)
@@ -154,7 +155,8 @@ mod tests {
 
     #[test]
     fn an_echoed_header_is_masked_at_every_alignment() {
-        let (credentials, url) = (credentials(), Url::parse(URL).unwrap());
+        let credentials = credentials();
+        let url = Url::parse(URL).unwrap();
         for user in ["", "u", "us"] {
             let echoed = STANDARD.encode(format!("{user}:canary-a"));
             let masked = credentials.mask(&url).text(echoed);

@@ -242,7 +242,8 @@ mod tests {
     #[tokio::test]
     async fn a_secret_is_taken_out_of_every_encoding_and_over_all_borders() {
         let around = |text: &str| [&[b' '; 300_000], text.as_bytes(), &[b'x'; 300_000]].concat();
-        let (expected, text) = (around(SECRET.0), around(SECRET.1));
+        let expected = around(SECRET.0);
+        let text = around(SECRET.1);
         for (encoding, bytes) in [
             ("", text.clone()),
             ("identity", text.clone()),

@@ -262,10 +262,13 @@ impl HttpClient {
             status = tracing::field::Empty
         );
         let policy = &self.shared.options.policy;
-        if let Some(add) = self.trace_headers.filter(|_| policy.traces(ready.grant)) {
+        if let Some(add) = self.trace_headers
+            && policy.traces(ready.grant)
+        {
             span.in_scope(|| add(&mut ready.headers));
         }
-        let (shared, budget) = (self.shared.clone(), budget.clone());
+        let shared = self.shared.clone();
+        let budget = budget.clone();
         let of_grant = shared.of_grants.get(ready.grant).cloned();
         let limiters = RateLimiters([
             ("grants.http.rate", of_grant.unwrap_or_default()),

@@ -203,7 +203,11 @@ impl SecretSnapshot {
         let rules = rules.map(|(name, rule)| Ok((name, rule, scheme(rule, &mut read)?)));
         let rules = rules.collect::<Result<Vec<_>, ConfigError>>()?;
         let keys = config.identity_rules().values().map(|rule| {
-            let secret = rule.secret().filter(|_| !config.is_emulated());
+            let secret = if config.is_emulated() {
+                None
+            } else {
+                rule.secret()
+            };
             secret.map(|name| read(name)).transpose()
         });
         let keys = keys.collect::<Result<Vec<_>, _>>()?;

@@ -147,7 +147,9 @@ impl Shared {
         (limiters, ends): (&RateLimiters, Instant),
         budget: &Budget,
     ) -> Result<Response, HttpError> {
-        let (url, body, timeout) = (&ready.url, &ready.body, ready.timeout);
+        let url = &ready.url;
+        let body = &ready.body;
+        let timeout = ready.timeout;
         let stand_ins = self.options.stand_ins.iter();
         let endpoint = stand_ins.filter_map(|endpoint| endpoint.url(url)).next();
         let place = endpoint.as_ref().unwrap_or(url);
@@ -207,7 +209,8 @@ impl Shared {
         (limiters, ends): (&RateLimiters, Instant),
         budget: &Budget,
     ) -> Result<Response, HttpError> {
-        let (url, usage) = (&ready.url, budget.usage());
+        let url = &ready.url;
+        let usage = budget.usage();
         let size =
             |(name, value): (&HeaderName, &HeaderValue)| name.as_str().len() + value.len() + HEADER;
         let head: usize = response.headers().iter().map(size).sum();

@@ -51,9 +51,10 @@ pub(super) fn check_forwarded(response: &reqwest::Response) -> Result<(), String
 
 /// Recognises Squid's header and that of RFC 9209.
 fn is_proxy_error(headers: &HeaderMap) -> bool {
-    let is_denial = |it: &HeaderValue| {
-        it.to_str()
-            .is_ok_and(|it| it.contains("http_request_denied"))
+    let is_denial = |header: &HeaderValue| {
+        header
+            .to_str()
+            .is_ok_and(|text| text.contains("http_request_denied"))
     };
     headers.contains_key("x-squid-error") || headers.get_all("proxy-status").iter().any(is_denial)
 }
@@ -67,7 +68,9 @@ pub(super) fn normalized_status(
 ) -> StatusCode {
     let mentions_throttling = |text: &[u8]| {
         let start = String::from_utf8_lossy(&text[..text.len().min(SEARCHED_BYTES)]).to_lowercase();
-        THROTTLING_PHRASES.iter().any(|it| start.contains(it))
+        THROTTLING_PHRASES
+            .iter()
+            .any(|phrase| start.contains(phrase))
     };
     if status == StatusCode::FORBIDDEN
         && (headers.contains_key(RETRY_AFTER)

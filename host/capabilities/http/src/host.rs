@@ -26,7 +26,8 @@ impl HasData for HttpHost<'static> {
 
 impl HttpHost<'_> {
     fn begin_exchange(&mut self, request: wire::Request) -> Result<Exchange, HttpError> {
-        let (open, allowed) = (self.exchanges.len() + 1, self.host.limits().http_exchanges);
+        let open = self.exchanges.len() + 1;
+        let allowed = self.host.limits().http_exchanges;
         self.host
             .check(Limit::HttpExchanges, open as u64, allowed as u64)?;
         let request = Request {

@@ -125,7 +125,9 @@ impl Keyring {
         if !is_other(&self.current()) {
             // A command that issues a new token each time may revoke the earlier ones, also when
             // another process runs it. A refusal is then no reason to stop the sink.
-            if let Some(read) = times.read.filter(|_| times.has_rotated) {
+            if times.has_rotated
+                && let Some(read) = times.read
+            {
                 tokio::time::sleep_until(read + LOOK).await;
             }
             let is_urgent = store.is_stale() || times.has_rotated;
@@ -163,7 +165,8 @@ impl Keyring {
     /// Reloads the keys if a file has changed, or `in_any_case`. The reload finishes even if the
     /// request is cancelled, because the store reports each change only once.
     async fn read(&self, store: &Arc<dyn KeyStore>, in_any_case: bool) {
-        let (known, store) = (self.known.clone(), store.clone());
+        let known = self.known.clone();
+        let store = store.clone();
         let read = tokio::task::spawn_blocking(move || {
             let is_due = || in_any_case || store.may_have_changed();
             if is_due() {
@@ -250,7 +253,7 @@ mod tests {
         fn read(&self) -> (Option<Keys>, Vec<String>) {
             let is_first = self.read.fetch_add(1, Relaxed) == 0;
             let _ = self.waits_for.lock().unwrap().recv();
-            let next = self.next.filter(|_| is_first);
+            let next = if is_first { self.next } else { None };
             let keys = next.map(|value| (vec![secret(&self.url, value)], Vec::new()));
             (keys, Vec::new())
         }

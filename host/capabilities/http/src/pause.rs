@@ -101,7 +101,9 @@ impl State {
         if self.accepted > 0 || self.last_burst.is_none() {
             self.last_burst = Some(self.accepted);
         }
-        (self.epoch, self.in_flight, self.accepted) = (self.epoch + 1, 0, 0);
+        self.epoch = self.epoch + 1;
+        self.in_flight = 0;
+        self.accepted = 0;
         let estimate = (self.estimate.take())
             .filter(|(estimate, ended)| asked.is_none() && now < *ended + *estimate * 2)
             .map_or(Duration::ZERO, |(estimate, _)| estimate);
@@ -214,10 +216,8 @@ impl Ticket<'_> {
             Some(_) => (state.closed_until, state.resumes_at) = (None, None),
             None => {}
         }
-        let (pause, ahead) = (
-            state.remaining_pause(now),
-            state.waiting.range(..self.number).count(),
-        );
+        let pause = state.remaining_pause(now);
+        let ahead = state.waiting.range(..self.number).count();
         if !pause.is_zero() || state.in_flight + ahead >= state.concurrency() {
             state.waiting.insert(self.number);
             return Ok(Some(pause));
@@ -245,7 +245,8 @@ impl Ticket<'_> {
 
     /// Records a 429 with the delay that it asks for, and returns whether to send the request again.
     pub(crate) fn refused(&mut self, asked: Option<Duration>) -> bool {
-        let (now, mut state) = (Instant::now(), self.queue.state());
+        let now = Instant::now();
+        let mut state = self.queue.state();
         // Only the first of the requests that were in flight together starts a pause.
         let mut retries = self.epoch.take() != Some(state.epoch) || state.pause(now, asked);
         match asked {

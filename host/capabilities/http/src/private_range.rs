@@ -31,8 +31,10 @@ const METADATA: [&str; 10] = [
 ];
 
 fn overlaps_metadata(range: &IpNet) -> bool {
-    let mut metadata = METADATA.iter().filter_map(|it| it.parse::<IpNet>().ok());
-    metadata.any(|it| it.contains(range) || range.contains(&it))
+    let mut metadata = METADATA
+        .iter()
+        .filter_map(|network| network.parse::<IpNet>().ok());
+    metadata.any(|network| network.contains(range) || range.contains(&network))
 }
 
 /// Whether the address is link-local or that of a cloud's metadata service. Internal.
@@ -44,7 +46,11 @@ pub fn is_metadata(address: IpAddr) -> bool {
 /// The private network around an address, narrowed until it contains no metadata service. Internal.
 #[doc(hidden)]
 pub fn private_range(address: IpAddr) -> Option<String> {
-    let contains = |block: &str| block.parse::<IpNet>().is_ok_and(|it| it.contains(&address));
+    let contains = |block: &str| {
+        block
+            .parse::<IpNet>()
+            .is_ok_and(|network| network.contains(&address))
+    };
     let (_, shortest) = PRIVATE.into_iter().find(|(block, _)| contains(block))?;
     let mut ranges = (shortest..=128).filter_map(|length| IpNet::new(address, length).ok());
     let range = ranges.find(|range| !overlaps_metadata(range))?;
@@ -59,7 +65,7 @@ mod tests {
     #[test]
     fn a_private_range_never_admits_a_metadata_address() {
         let mut refused = METADATA
-            .map(|it| it.parse::<IpNet>().unwrap().addr())
+            .map(|network| network.parse::<IpNet>().unwrap().addr())
             .to_vec();
         let others = [
             "169.254.169.254",
@@ -67,7 +73,7 @@ mod tests {
             "::ffff:169.254.169.254",
             "64:ff9b::a9fe:a9fe",
         ];
-        refused.extend(others.map(|it| it.parse::<IpAddr>().unwrap()));
+        refused.extend(others.map(|address| address.parse::<IpAddr>().unwrap()));
         for (address, range) in [
             ("10.96.0.7", "10.0.0.0/8"),
             ("172.18.0.2", "172.16.0.0/12"),

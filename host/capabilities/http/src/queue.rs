@@ -71,7 +71,8 @@ pub(super) struct PendingRequest {
 impl PendingRequest {
     /// Sends the request when it is its turn, and again after a 429 if the sink's queue does that.
     pub(super) async fn send(&mut self) -> Result<Response, HttpError> {
-        let (shared, origin) = (self.shared.clone(), self.queue.of_origin(&self.ready));
+        let shared = self.shared.clone();
+        let origin = self.queue.of_origin(&self.ready);
         let mut ticket = origin.as_deref().map(OriginQueue::ticket);
         loop {
             let slot = self.wait_for_turn(&shared, &mut ticket).await;
@@ -146,7 +147,8 @@ impl PendingRequest {
             if let Some(ticket) = ticket {
                 ticket.admit(usage).await.map_err(closed)?;
             }
-            let (bytes, timeout) = (self.ready.body.len(), shared.options.timeout);
+            let bytes = self.ready.body.len();
+            let timeout = shared.options.timeout;
             self.limiters.send(bytes, timeout, waiter).await?;
             // The semaphore is never closed.
             let slot = shared.slots.acquire().await;

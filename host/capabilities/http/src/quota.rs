@@ -118,8 +118,10 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_whole_quota_goes_at_once_and_no_period_has_more() {
-        let (quotas, usage) = (quotas(&["60/min"]), Usage::default());
-        let (start, mut sent) = (Instant::now(), Vec::new());
+        let quotas = quotas(&["60/min"]);
+        let usage = Usage::default();
+        let start = Instant::now();
+        let mut sent = Vec::new();
         for request in 0..600 {
             quotas.take(Waiter::new(&usage)).await.unwrap();
             sent.push(start.elapsed());
@@ -138,7 +140,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_long_wait_is_refused_at_once_and_memory_is_bounded() {
-        let (quotas, usage) = (quotas(&["1/s", "15000/day"]), Usage::default());
+        let quotas = quotas(&["1/s", "15000/day"]);
+        let usage = Usage::default();
         let start = Instant::now();
         for _ in 0..15_000 {
             quotas.take(Waiter::new(&usage)).await.unwrap();

@@ -208,7 +208,8 @@ impl Limiter {
             let ever_fits = least <= time.allowed.as_secs_f64();
             let is_late = |until| Instant::now() + in_all > until;
             if time.until.map_or(!ever_fits, is_late) {
-                let (setting, wait) = (format!("{setting}.{}", self.name), in_all);
+                let setting = format!("{setting}.{}", self.name);
+                let wait = in_all;
                 return Err(if ever_fits {
                     HttpError::TooFast { setting, wait }
                 } else {
@@ -294,7 +295,8 @@ mod tests {
     async fn queued_requests_wait_beyond_their_timeout_and_count_as_throttled() {
         let rates = [rate(1, 0), rate(0, 0), rate(0, 0)];
         let limiters = RateLimiters(rates.map(|rate| ("sink", RateLimiter::new(rate))));
-        let (usage, start) = (Usage::default(), Instant::now());
+        let usage = Usage::default();
+        let start = Instant::now();
         let sends = (0..70).map(|_| limiters.send(0, a_minute().allowed, Waiter::new(&usage)));
         futures::future::try_join_all(sends).await.unwrap();
         took(start, 69.0);

@@ -110,7 +110,8 @@ struct Head<'a> {
 impl Head<'_> {
     fn add(&mut self, bytes: usize) -> Result<(), HttpError> {
         self.bytes = self.bytes.saturating_add(bytes);
-        let (wanted, allowed) = (self.bytes as u64, self.allowed as u64);
+        let wanted = self.bytes as u64;
+        let allowed = self.allowed as u64;
         let usage = self.budget.usage();
         Ok(usage.check(Limit::HttpHeaders, wanted, allowed)?)
     }
@@ -140,7 +141,8 @@ pub(super) fn prepare(
     // `http::Uri` rejects some URLs that `Url` accepts.
     http::Uri::try_from(url.as_str())
         .map_err(|e| invalid(format!("the URL cannot be sent: {e}")))?;
-    let (wanted, allowed) = (request.body.len() as u64, options.request_bytes as u64);
+    let wanted = request.body.len() as u64;
+    let allowed = options.request_bytes as u64;
     let usage = budget.usage();
     usage.check(Limit::HttpRequest, wanted, allowed)?;
     let (mut headers, secrets, signing) = fill(
@@ -193,7 +195,9 @@ fn log_in(
     credentials: &Credentials,
 ) -> Result<Option<Login>, String> {
     // A sensitive value is a secret that the host has inserted, and not the guest's text.
-    let header = headers.get(AUTHORIZATION).filter(|it| !it.is_sensitive());
+    let header = headers
+        .get(AUTHORIZATION)
+        .filter(|header| !header.is_sensitive());
     let header = header.and_then(|header| header.to_str().ok());
     let Some(login) = header.map_or(Ok(None), Login::parse)? else {
         return Ok(None);

@@ -329,7 +329,8 @@ mod tests {
     async fn a_connection_to_an_address_that_the_name_no_longer_has_is_not_used() {
         let port = server("127.0.0.2", 0, 200).await;
         server("127.0.0.3", port, 300).await;
-        let (url, names) = (format!("http://a.test:{port}"), Names::default());
+        let url = format!("http://a.test:{port}");
+        let names = Names::default();
         let client = client(&url, &["127.0.0.0/8"], &names);
         names.set("a.test", &["127.0.0.2"]);
         assert_eq!(send(&client, &url).await, Ok(200));

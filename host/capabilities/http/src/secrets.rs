@@ -147,7 +147,8 @@ pub(super) struct Secrets(pub(super) Vec<Secret>);
 impl Secrets {
     /// The secret `name`, if it may be sent to `url`. The error is for the operator.
     fn granted(&self, name: &str, url: &Url) -> Result<&Secret, String> {
-        let (shown, table) = (placeholder::shown(name), placeholder::toml_key(name));
+        let shown = placeholder::shown(name);
+        let table = placeholder::toml_key(name);
         let origin = url.origin().ascii_serialization();
         let Some(secret) = self.0.iter().find(|secret| secret.name == name) else {
             return Err(format!(
@@ -180,7 +181,8 @@ impl Secrets {
         let secret = self.granted(name, url).map_err(denied)?;
         let is_default_form = || header == AUTHORIZATION && template_of(text, name) == "Bearer {}";
         if (header, text) != (&secret.header, secret.written.as_str()) && !is_default_form() {
-            let (shown, table) = (placeholder::shown(name), placeholder::toml_key(name));
+            let shown = placeholder::shown(name);
+            let table = placeholder::toml_key(name);
             return Err(denied(format!(
                 "the secret {shown:?} may only be sent as `{}: {}`; if the server expects the \
                  form that the sink used, set `header = \"{header}\"` and `template = \"{}\"` in \
@@ -265,7 +267,8 @@ mod tests {
 
     #[test]
     fn a_secret_goes_only_where_the_operator_binds_it() {
-        let (header, token) = ("authorization", "Bearer {{secret:token}}");
+        let header = "authorization";
+        let token = "Bearer {{secret:token}}";
         for url in ["https://api.example", "https://b.example/v2/x"] {
             let sent = placed("token", header, token, url);
             assert_eq!(sent.as_deref(), Ok("Bearer canary-token"));

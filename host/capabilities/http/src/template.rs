@@ -26,7 +26,7 @@ impl<Field: Copy + PartialEq> Template<Field> {
             let (before, from) = rest.split_at(at);
             let inner = from.strip_prefix('{').and_then(|from| from.split_once('}'));
             let field = inner.and_then(|(name, _)| fields.iter().find(|(known, _)| *known == name));
-            let (Some((_, behind)), Some((_, field))) = (inner, field) else {
+            let Some(((_, behind), (_, field))) = inner.zip(field) else {
                 return Err(format!("has a placeholder other than {}", known()));
             };
             if !before.is_empty() {

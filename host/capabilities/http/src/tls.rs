@@ -69,7 +69,8 @@ impl TlsSettings {
         let verifier = ca
             .map_err(|error| invalid("ca_file", &error))?
             .map(CaFile::into_verifier);
-        let (certificate, key) = (&files.client_cert_file, &files.client_key_file);
+        let certificate = &files.client_cert_file;
+        let key = &files.client_key_file;
         let identity = ClientCertificate::from_settings(certificate.as_deref(), key.as_deref())
             .map_err(|error| invalid("client_cert_file", &error))?;
         self.0.insert(

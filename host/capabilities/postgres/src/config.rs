@@ -40,7 +40,9 @@ pub fn connect_source(
     name: &str,
     connection: &PostgresConnection,
 ) -> Result<ConnectSource, ConfigError> {
-    let (config, name, connection) = (config.clone(), name.to_owned(), connection.clone());
+    let config = config.clone();
+    let name = name.to_owned();
+    let connection = connection.clone();
     // Report an invalid URL now, not at the first connection.
     connect_options(&config, &name, &connection)?;
     Ok(Arc::new(move || {

@@ -95,7 +95,10 @@ impl Connection {
 
     /// Runs `sql` on an idle connection. Returns false if a new connection should be used instead.
     pub(super) async fn resume(&mut self, sql: &str) -> bool {
-        let (false, Ok(client)) = (self.has_refused_write, self.client()) else {
+        if self.has_refused_write {
+            return false;
+        }
+        let Ok(client) = self.client() else {
             return false;
         };
         let is_fresh = self
@@ -210,7 +213,8 @@ impl Connection {
     /// Classifies the result of a statement. `None` is a timeout, so the connection stays busy.
     fn answered<T>(&mut self, answer: Option<Result<T, Error>>) -> Result<T, PostgresError> {
         let Some(answer) = answer else {
-            let (name, patience) = (&self.name, self.patience);
+            let name = &self.name;
+            let patience = self.patience;
             return Err(PostgresError::Lost(format!(
                 "the server did not respond within {patience:?}; check pg_stat_activity, or \
                  raise postgres.{name}.statement_timeout"
@@ -245,9 +249,12 @@ impl Connection {
 /// Cancels a running statement, which the server would otherwise continue, holding its locks.
 impl Drop for Connection {
     fn drop(&mut self) {
-        let (true, Some(connected)) = (self.is_busy, self.connected.take()) else {
+        let Some(connected) = self.connected.take() else {
             return;
         };
+        if !self.is_busy {
+            return;
+        }
         let Ok(runtime) = tokio::runtime::Handle::try_current() else {
             return;
         };
@@ -311,7 +318,8 @@ async fn one(
         (param, ty)
     });
     let mut permit = budget.nothing();
-    let (mut rows, mut bytes) = (Vec::new(), 0);
+    let mut rows = Vec::new();
+    let mut bytes = 0;
     let result = client.query_typed_raw(&statement.sql, params).await?;
     let mut result = std::pin::pin!(result);
     while let Some(row) = result.try_next().await? {

@@ -80,7 +80,7 @@ fn refusal(error: &DbError) -> Refusal {
 /// The message without what it quotes from a row. Only errors of class 22 (data exception) quote
 /// values; what other errors quote are names.
 fn without_values(code: &str, message: &str) -> String {
-    let (Some(first), Some(last)) = (message.find('"'), message.rfind('"')) else {
+    let Some((first, last)) = message.find('"').zip(message.rfind('"')) else {
         return message.into();
     };
     if !code.starts_with("22") || first == last {

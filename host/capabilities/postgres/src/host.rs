@@ -66,7 +66,8 @@ impl HasData for PostgresHost<'static> {
 
 impl PostgresHost<'_> {
     async fn begin(&mut self, connection: &str) -> Result<u32, PostgresError> {
-        let (open, allowed) = (self.transactions.open.len() + 1, self.client.transactions());
+        let open = self.transactions.open.len() + 1;
+        let allowed = self.client.transactions();
         // Without configured connections, let `begin` report that instead of an exceeded limit.
         if allowed > 0 {
             self.host
@@ -144,7 +145,8 @@ impl wire::Host for PostgresHost<'_> {
         connection: String,
         statement: wire::Statement,
     ) -> HostResult<wire::Outcome> {
-        let (client, budget) = (self.client, self.host.budget());
+        let client = self.client;
+        let budget = self.host.budget();
         let interposer = self.host.interposer();
         let sql = interposer.as_ref().map(|_| statement.sql.clone());
         let sql = sql.unwrap_or_default();

@@ -189,7 +189,8 @@ impl Cluster {
                 .iter()
                 .map(|(address, units)| send(&self.nodes[address], units, &commands));
             let received = try_join_all(sent).await?;
-            let (mut redirected, mut redirected_by) = (Routes::new(), None);
+            let mut redirected = Routes::new();
+            let mut redirected_by = None;
             for ((address, units), received) in routes.into_iter().zip(received) {
                 let (received, more) = received.into_parts();
                 permit.join(more);
@@ -235,7 +236,8 @@ impl Cluster {
                 .await
                 .map_err(RedisError::NotSent)?;
         }
-        let (current, primaries) = (self.layout(), self.primaries());
+        let current = self.layout();
+        let primaries = self.primaries();
         if layout.is_some_and(|layout| layout != current) {
             return Err(RedisError::NotSent(
                 "slots moved during a SCAN; restart the scan".into(),

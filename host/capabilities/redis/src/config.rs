@@ -116,7 +116,7 @@ impl Observed {
         let others = self
             .primaries
             .iter()
-            .filter(|it| !self.contacted.contains(it));
+            .filter(|primary| !self.contacted.contains(primary));
         let all: Vec<_> = self
             .contacted
             .iter()
@@ -266,7 +266,8 @@ impl Endpoint {
         };
         let mut tls = client_config(DEFAULT_VERSIONS, verifier)
             .map_err(|error| self.invalid("url", error))?;
-        let (certificate, key) = (&settings.client_cert_file, &settings.client_key_file);
+        let certificate = &settings.client_cert_file;
+        let key = &settings.client_key_file;
         let identity = ClientCertificate::from_settings(certificate.as_deref(), key.as_deref());
         if let Some(identity) = identity.map_err(|error| self.invalid("client_cert_file", error))? {
             tls.client_auth_cert_resolver = identity;

@@ -80,7 +80,8 @@ impl RedisHost<'_> {
     }
 
     async fn queue(&mut self, name: &str, commands: Vec<wire::Command>) -> Result<(), RedisError> {
-        let (interposer, is_empty) = (self.host.interposer(), commands.is_empty());
+        let interposer = self.host.interposer();
+        let is_empty = commands.is_empty();
         let (mut link, queue) = self.slot(name)?;
         queue.check_capacity()?;
         queue

@@ -121,7 +121,8 @@ impl Link<'_> {
                 self.run(&request).await
             }
             FaultAction::Late(pause) => {
-                let (endpoint, budget) = (self.endpoint.clone(), self.budget.clone());
+                let endpoint = self.endpoint.clone();
+                let budget = self.budget.clone();
                 tokio::spawn(async move {
                     let _arrived = pause.await;
                     drop(

@@ -119,7 +119,8 @@ impl Node {
         };
         let mut in_flight = FuturesOrdered::from_iter([send(first)]);
         // The timeout of a request begins when it is the oldest.
-        let (mut since, mut is_open) = (Instant::now(), true);
+        let mut since = Instant::now();
+        let mut is_open = true;
         loop {
             let has_room = is_open && in_flight.len() < MAX_IN_FLIGHT;
             let left = self.timeout.saturating_sub(since.elapsed());

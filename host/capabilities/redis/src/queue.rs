@@ -81,7 +81,10 @@ impl Queue {
     /// Waits for the oldest running pipeline. Returns false if there is none.
     async fn receive(&mut self) -> bool {
         let is_running = !self.running.is_empty();
-        let Some(worker) = self.worker.as_mut().filter(|_| is_running) else {
+        if !is_running {
+            return false;
+        }
+        let Some(worker) = self.worker.as_mut() else {
             return false;
         };
         let result = worker.results.recv().await.unwrap_or_else(|| {
@@ -123,7 +126,9 @@ impl Worker {
     fn spawn(link: Link<'_>) -> Self {
         let (requests, inbox) = mpsc::unbounded_channel();
         let (outbox, results) = mpsc::unbounded_channel();
-        let (endpoint, budget, mut session) = (link.endpoint, link.budget, link.session.take());
+        let endpoint = link.endpoint;
+        let budget = link.budget;
+        let mut session = link.session.take();
         let mut task = JoinSet::new();
         task.spawn(async move {
             let mut link = Link {

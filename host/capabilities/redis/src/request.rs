@@ -66,7 +66,8 @@ impl Request {
         endpoint: &Endpoint,
         budget: &Budget,
     ) -> Result<Self, RedisError> {
-        let (bytes, allowed) = (size(&commands), endpoint.max_request());
+        let bytes = size(&commands);
+        let allowed = endpoint.max_request();
         if bytes > allowed {
             return Err(RedisError::Limit(format!(
                 "the request is {bytes} bytes, but capabilities.redis.{}.max_request allows only {allowed}; raise that limit",

@@ -160,10 +160,8 @@ async fn a_command_without_a_reply_is_not_repeated_and_the_next_call_reconnects(
 #[tokio::test]
 #[ignore = "needs Redis"]
 async fn a_cluster_routes_transactions_and_follows_no_redirect_to_a_stranger() {
-    let (nodes, stranger) = (
-        Server::cluster().await.expect("a cluster"),
-        Server::start(&[]).await.expect("a server"),
-    );
+    let nodes = Server::cluster().await.expect("a cluster");
+    let stranger = Server::start(&[]).await.expect("a server");
     let mut guest = Guest::new(&nodes[0], "");
     // One for each primary.
     for tag in ["a", "b", "c"] {

@@ -113,9 +113,10 @@ impl PostgresLedger {
         params: &[Param<'_>],
     ) -> Result<Option<Vec<Row>>, StoreError> {
         let LedgerKeys { own, borrowed } = self.keys().clone();
-        let key = borrowed
-            .filter(|_| [LOAD, PAGE].contains(&sql))
-            .unwrap_or(own);
+        let key = match borrowed {
+            Some(borrowed) if [LOAD, PAGE].contains(&sql) => borrowed,
+            _ => own,
+        };
         let sink_id: Param<'_> = (&key, Type::TEXT);
         let own = (sql != CREATE).then_some(sink_id);
         let params: Vec<_> = own.into_iter().chain(params.iter().cloned()).collect();

@@ -49,7 +49,10 @@ impl Database {
     }
 
     fn folder(&self) -> io::Result<&Path> {
-        let parent = self.path.parent().filter(|it| !it.as_os_str().is_empty());
+        let parent = self
+            .path
+            .parent()
+            .filter(|parent| !parent.as_os_str().is_empty());
         let folder = parent.unwrap_or(Path::new("."));
         fs::DirBuilder::new()
             .recursive(true)
@@ -246,7 +249,7 @@ impl FileLedger {
         let mut target = Database::new(path.into());
         match database
             .copy_to(&mut target)
-            .map_err(|it| target.explain(&it))
+            .map_err(|error| target.explain(&error))
         {
             Err(StoreError::Corrupt) => Ok(()),
             copied => copied,

@@ -38,7 +38,8 @@ fn conflict(found: Option<&str>) -> Result<(), SinkError> {
 /// Compares, replaces, and shows every store the same. `open` gives another store for the same
 /// place, as in another process.
 pub async fn compares_and_replaces<S: CheckpointStore>(open: impl Fn() -> S) {
-    let (mut one, mut other) = (open(), open());
+    let mut one = open();
+    let mut other = open();
     let [a, b, c] = ["a", "b", "c"].map(|worker| text(1, worker));
     assert_eq!(one.read().await, Ok(None));
     assert_eq!(one.replace(Some(&a), &b).await, conflict(None));

@@ -32,7 +32,8 @@ fn page(version: &str) -> Vec<u8> {
 
 /// `open` returns another worker's access to the same ledger, and `other` is that of another sink.
 async fn contract<S: LedgerStore>(open: impl Fn() -> S, mut other: S) {
-    let (mut a, mut b) = (open(), open());
+    let mut a = open();
+    let mut b = open();
     assert_eq!(a.load().await, Ok(None));
     assert_eq!(a.page(0).await, Ok(None));
     assert_eq!(a.remove().await, Ok(()));

@@ -55,7 +55,8 @@ async fn a_connection_lost_at_any_message_leaves_the_old_checkpoint_or_the_new_o
     let url = server
         .url()
         .replace(&server.address().to_string(), &proxy.address().to_string());
-    let (before, next) = (text(1, "before"), text(2, "next"));
+    let before = text(1, "before");
+    let next = text(2, "next");
     let change = async |table: &str| {
         let mut direct = store(&server.url(), "public", table);
         direct.replace(None, &before).await.unwrap();
@@ -94,7 +95,8 @@ async fn a_connection_lost_at_any_message_leaves_the_old_checkpoint_or_the_new_o
 #[tokio::test]
 async fn an_indeterminate_or_unknown_error_is_an_unknown_outcome() {
     let server = server().await;
-    let (before, next) = (text(1, "before"), text(2, "next"));
+    let before = text(1, "before");
+    let next = text(2, "next");
     for message in ["write outcome is indeterminate", "something new"] {
         for (commits, stored) in [(false, &before), (true, &next)] {
             let open = || store(&server.url(), "public", &format!("{message:.5} {commits}"));
@@ -137,7 +139,8 @@ async fn conditional_writes_have_as_many_winners_as_on_the_real_server() {
         "../../../../conformance/fixtures/recordings/concurrent/checkpoint_table.jsonl"
     );
     let verb = |text: &str| text.split(' ').next().unwrap().to_owned();
-    let (mut real, mut simulated) = (Vec::new(), Vec::new());
+    let mut real = Vec::new();
+    let mut simulated = Vec::new();
     for message in recording
         .lines()
         .map(|line| serde_json::from_str::<Value>(line).unwrap())

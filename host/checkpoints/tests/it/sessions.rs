@@ -30,10 +30,8 @@ fn stores(url: String) -> (PostgresCheckpoint, DeadLetterTable) {
 async fn the_stores_wait_for_the_new_primary_and_then_write_to_it() {
     let mut old = Cluster::start(Options::default()).await.unwrap();
     let database = old.database().await.unwrap();
-    let (name, owner) = (
-        database.name().to_owned(),
-        database.connect().await.unwrap(),
-    );
+    let name = database.name().to_owned();
+    let owner = database.connect().await.unwrap();
     owner.batch_execute(LETTERS).await.unwrap();
     let new = old.standby().await.unwrap();
     let proxy = Proxy::start(old.address()).await.unwrap();
@@ -75,7 +73,8 @@ async fn the_stores_wait_for_the_new_primary_and_then_write_to_it() {
 #[ignore = "needs PostgreSQL"]
 async fn the_statement_timeout_of_a_role_does_not_apply() {
     let database = database().await.unwrap();
-    let (a, b) = (text(1, "a"), text(1, "b"));
+    let a = text(1, "a");
+    let b = text(1, "b");
     stores(database.url()).0.replace(None, &a).await.unwrap();
     let slow = format!(
         "{LETTERS};

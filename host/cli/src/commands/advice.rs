@@ -50,7 +50,7 @@ impl<'a> Invocation<'a> {
     }
 
     fn has(&self, id: &str) -> bool {
-        self.matches.ids().any(|it| it == id)
+        self.matches.ids().any(|known| known == id)
             && self.matches.value_source(id) == Some(ValueSource::CommandLine)
     }
 
@@ -59,7 +59,7 @@ impl<'a> Invocation<'a> {
         Vec::from_iter(
             raw.into_iter()
                 .flatten()
-                .map(|it| it.to_string_lossy().into_owned()),
+                .map(|value| value.to_string_lossy().into_owned()),
         )
     }
 
@@ -133,9 +133,11 @@ impl<'a> Invocation<'a> {
         }
         // The first argument of `dlq replay` may be an id.
         let mut first = self.values("first");
-        first.retain(|it| !it.chars().all(|c| c.is_ascii_hexdigit()));
+        first.retain(|value| !value.chars().all(|c| c.is_ascii_hexdigit()));
         let mut positional = self.values("component").into_iter().chain(first);
-        let component = positional.next().map(|it| format!(" {}", shell_word(&it)));
+        let component = positional
+            .next()
+            .map(|name| format!(" {}", shell_word(&name)));
         let component = component.unwrap_or_default();
         audience.sink = component.clone() + &options(&FILES);
         if has_endpoints {
@@ -144,7 +146,7 @@ impl<'a> Invocation<'a> {
             audience.running = options(&["config"]);
         } else {
             let named = self.values("sink").pop();
-            audience.running = named.map_or(component, |it| format!(" {}", shell_word(&it)));
+            audience.running = named.map_or(component, |name| format!(" {}", shell_word(&name)));
         }
         audience.sink += &options(&OVERRIDES);
         if self.has("typed_values") {
@@ -159,7 +161,8 @@ impl<'a> Invocation<'a> {
         if error.code() == "arguments" || (self.command == "init" && error.code() != "config") {
             return Vec::new();
         }
-        let (audience, mut notes) = (error.audience(), Vec::new());
+        let audience = error.audience();
+        let mut notes = Vec::new();
         let message = error.message();
         let commands = message
             .parts()
@@ -219,12 +222,12 @@ fn note_for(name: &str, value: Option<&str>) -> String {
             format!("--secret {}", shell_word(&format!("{secret}=ENV_VAR")))
         }
         (["grants", "http"], value) => {
-            let entry = value.and_then(|it| it.strip_prefix('[')?.strip_suffix(']'));
+            let entry = value.and_then(|value| value.strip_prefix('[')?.strip_suffix(']'));
             let entry = entry.unwrap_or("URL");
             // `{ url = "URL", KEY = VALUES }` changes the grant of `--to`, which is the first.
             let change = entry
                 .strip_suffix(" }")
-                .and_then(|it| it.split_once("\", "));
+                .and_then(|entry| entry.split_once("\", "));
             match change.and_then(|(_, change)| change.split_once(" = ")) {
                 Some((key, values)) => set(&format!("grants.http[0].{key}"), values),
                 None => format!("--allow {}", shell_word(entry.trim_matches('"'))),

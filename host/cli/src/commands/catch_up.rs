@@ -21,7 +21,10 @@ pub fn applies(target: &Target, failure: &Failure) -> bool {
 /// # Errors
 /// Returns `failure` if the sink must not be started or the user declines, or else the worker's error.
 pub async fn offer(target: &mut Target, failure: Failure, yes: bool) -> Result<(), Failure> {
-    let (true, Target::Local(executor)) = (applies(target, &failure), target) else {
+    if !applies(target, &failure) {
+        return Err(failure);
+    }
+    let Target::Local(executor) = target else {
         return Err(failure);
     };
     if !yes && !stdin().is_terminal() {

@@ -33,7 +33,11 @@ impl ChosenSink {
     pub fn served_name(&self) -> Option<&str> {
         let NamedSink { component, scope } = &self.named;
         let name = (scope.sink.as_deref()).or(component.as_ref().and_then(locate::as_name));
-        name.filter(|_| scope.is_named(component.as_ref(), &self.endpoints))
+        if scope.is_named(component.as_ref(), &self.endpoints) {
+            name
+        } else {
+            None
+        }
     }
 
     /// As [`Scope::on_server`].
@@ -74,7 +78,10 @@ impl ChosenSink {
             );
             return LastRun::with_flags(&flags?);
         }
-        let name = locate::as_name(component.as_ref()?).filter(|_| scope.is_empty())?;
+        if !scope.is_empty() {
+            return None;
+        }
+        let name = locate::as_name(component.as_ref()?)?;
         LastRun::with_id(name.strip_prefix("run/").unwrap_or(name))
     }
 
@@ -158,9 +165,10 @@ impl Scope {
         let name = self.sink.as_deref().or(argument.and_then(locate::as_name));
         let is_unknown = || {
             self.find(argument)
-                .is_err_and(|it| it.code() == "unknown-sink")
+                .is_err_and(|failure| failure.code() == "unknown-sink")
         };
-        match name.filter(|_| !is_local) {
+        let name = if is_local { None } else { name };
+        match name {
             Some(name) if server.is_explicit() || is_unknown() => {
                 ServedSink::connect(server, name).map(Some)
             }
@@ -176,12 +184,14 @@ impl Scope {
 
     /// Whether the sink is looked up by its name, so that flags cannot change it.
     fn is_named(&self, argument: Option<&ComponentPlace>, endpoints: &Endpoints) -> bool {
-        let name = argument
-            .and_then(locate::as_name)
-            .filter(|_| !endpoints.is_given());
+        let name = if endpoints.is_given() {
+            None
+        } else {
+            argument.and_then(locate::as_name)
+        };
         self.config_dir.is_some()
             || self.sink.is_some()
-            || name.is_some_and(|it| Builtin::named(it).is_none())
+            || name.is_some_and(|name| Builtin::named(name).is_none())
     }
 
     /// `--sink-id` as a filter of dead letters. A sink that is looked up by its name keeps its id.

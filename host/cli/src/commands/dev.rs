@@ -113,7 +113,8 @@ async fn interact(
 
 async fn execute_input(session: &mut DevSession) -> Result<(), Failure> {
     let mut statements = statements();
-    let (mut reported, mut has_statements) = (None, false);
+    let mut reported = None;
+    let mut has_statements = false;
     loop {
         let obstacle = session.ensure_running().await?.map(|error| match error {
             SessionError::Catalog(CatalogError::Unknown(name)) => {

@@ -104,7 +104,7 @@ impl Endpoints {
         let Some(to) = &self.to else {
             return Ok(None);
         };
-        let component = component.filter(|it| locate::as_config_file(it).is_none());
+        let component = component.filter(|component| locate::as_config_file(component).is_none());
         let component = component.ok_or_else(|| {
             Failure::usage("arguments", "--to needs a component").advise(format!(
                 "pass a .wasm file, an oci:// image or one of {}",

@@ -56,9 +56,12 @@ pub struct Arguments {
 /// Returns an error if it cannot be derived or written, or the check fails. A failed check keeps the file.
 pub fn run(arguments: &Arguments) -> Result<(), Failure> {
     telemetry::start(LogFormat::Text);
-    let (path, overrides) = (&arguments.config, arguments.overrides.parse()?);
+    let path = &arguments.config;
+    let overrides = arguments.overrides.parse()?;
     let builtin = Builtin::named(&arguments.sink.to_string());
-    let sink = builtin.map_or(arguments.sink.clone(), |it| ComponentPlace::File(it.path()));
+    let sink = builtin.map_or(arguments.sink.clone(), |builtin| {
+        ComponentPlace::File(builtin.path())
+    });
     if path.exists() && !arguments.force {
         let text = format!("{} already exists", path.display());
         return Err(Failure::usage("arguments", text)
@@ -72,12 +75,16 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
     if objects.is_empty() && arguments.query.is_none() {
         objects.push(prompt("Object to read:")?.ok_or_else(|| missing("--from", "orders"))?);
     }
-    let example = builtin.map_or("https://api.example.com/orders", |it| it.example_target);
+    let example = builtin.map_or("https://api.example.com/orders", |builtin| {
+        builtin.example_target
+    });
     let to = match &arguments.to {
         None => prompt(&format!("Target, such as {example}:"))?,
         given => given.clone(),
     };
-    let target = to.as_deref().or(builtin.and_then(|it| it.default_target));
+    let target = to
+        .as_deref()
+        .or(builtin.and_then(|builtin| builtin.default_target));
     let target = target.ok_or_else(|| missing("--to", example))?;
     // The prompt's response has not been checked yet.
     long_url::check_value("to", target)?;
@@ -101,7 +108,7 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
     if let Ok(deployment) = &deployment {
         block_on(derived.protect_other_rows(deployment))?;
     }
-    let comments = deployment.map_or("", |it| verify::commented_settings(&it));
+    let comments = deployment.map_or("", |deployment| verify::commented_settings(&deployment));
     let text = scaffold::header(&sink) + &derived.document.text() + comments;
     // The paths in the URLs of the other built-in sinks are names.
     let may_be_webhook = builtin.is_none_or(|builtin| builtin.name == "webhook");
@@ -122,7 +129,7 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
 
     let mut report = format!(
         "{}\n\nWrote {}.\n",
-        Vec::from_iter(derived.summary.iter().map(|it| one_line(it))).join("\n"),
+        Vec::from_iter(derived.summary.iter().map(|line| one_line(line))).join("\n"),
         path.display()
     );
     if is_private {

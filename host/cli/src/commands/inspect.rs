@@ -106,9 +106,11 @@ fn permissions<'a>(inspection: &'a Inspection, config: Option<&Config>) -> Vec<P
                 _ => CAPABILITIES.describe(import).unwrap_or("unknown"),
             };
             let allows = describe_wasi(import).unwrap_or(allows);
-            let granted = config
-                .filter(|_| HttpClient::provides(import))
-                .map(HttpClient::granted);
+            let granted = if HttpClient::provides(import) {
+                config.map(HttpClient::granted)
+            } else {
+                None
+            };
             Permission {
                 import,
                 allows,

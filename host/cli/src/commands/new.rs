@@ -84,7 +84,8 @@ fn source_views(arguments: &Arguments) -> Result<Vec<SourceView>, Failure> {
         );
     }
     for (object, found, key) in block_on(SourceObject::describe(&arguments.from, &arguments.key))? {
-        let (name, columns) = (found.full_name[2].clone(), source_columns(&found));
+        let name = found.full_name[2].clone();
+        let columns = source_columns(&found);
         if views.iter().any(|view| view.name == name) {
             return refuse(
                 format!("--from has two views named {name:?}"),
@@ -119,7 +120,9 @@ fn source_columns(object: &Object) -> Vec<SourceColumn> {
             )));
             continue;
         };
-        let (ty, mut shape, mut example) = (Type::parse(&sql_type), Vec::new(), Vec::new());
+        let ty = Type::parse(&sql_type);
+        let mut shape = Vec::new();
+        let mut example = Vec::new();
         ty.write_shape(&mut shape);
         ty.write_json(&ordinary_value(name, &sql_type, false, 1), &mut example);
         columns.push(SourceColumn {

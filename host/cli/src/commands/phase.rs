@@ -33,7 +33,8 @@ impl Phase {
     }
 
     pub(super) fn start(label: &'static str, has_spinner: bool) -> Self {
-        let ((end, ended), started) = (mpsc::channel(), Instant::now());
+        let (end, ended) = mpsc::channel();
+        let started = Instant::now();
         let outlasts = move |time| ended.recv_timeout(time) == Err(RecvTimeoutError::Timeout);
         let display = std::thread::spawn(move || {
             if !outlasts(DELAY) {

@@ -110,7 +110,10 @@ fn compare(arguments: &Arguments, now: &Listing, from: &Path) -> Result<(), Fail
     let (comparison, found) = block_on(comparing)?;
     let mut text = String::new();
     for (name, change) in &comparison.changes {
-        let effects = comparison.effects.get(name).filter(|it| !it.is_empty());
+        let effects = comparison
+            .effects
+            .get(name)
+            .filter(|effects| !effects.is_empty());
         if arguments.json {
             let mut line = change.json(name);
             line["effects"] = json!(effects);
@@ -146,7 +149,12 @@ fn summary(Comparison { changes, sinks, .. }: &Comparison) -> String {
 }
 
 fn warnings(arguments: &Arguments, warnings: &[String]) -> String {
-    let line = |it| arguments.line(&json!({ "warning": it }), &format!("warning: {it}"));
+    let line = |warning| {
+        arguments.line(
+            &json!({ "warning": warning }),
+            &format!("warning: {warning}"),
+        )
+    };
     warnings.iter().map(line).collect()
 }
 

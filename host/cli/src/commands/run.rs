@@ -60,7 +60,8 @@ pub struct Arguments {
 /// # Errors
 /// With the exit code that fits.
 pub fn run(arguments: Arguments) -> Result<(), Failure> {
-    let (named, config) = (arguments.component.as_ref(), arguments.config.as_deref());
+    let named = arguments.component.as_ref();
+    let config = arguments.config.as_deref();
     start(&arguments).map_err(|error| arguments.overrides.with_all_missing(error, named, config))
 }
 
@@ -101,7 +102,8 @@ fn start(arguments: &Arguments) -> Result<(), Failure> {
         }
     }
     let _published = sink.launch().and_then(|launch| launch.publish());
-    let (component, config) = (sink.component()?, sink.config);
+    let component = sink.component()?;
+    let config = sink.config;
     #[cfg(not(server_only))]
     if let ComponentPlace::File(file) = &component
         && let Some(warning) = stale::warning(file)
@@ -137,7 +139,8 @@ fn start(arguments: &Arguments) -> Result<(), Failure> {
                 guard.watch(worker);
             }
         };
-        let (record, mut publisher) = (single_record(&config), HealthPublisher::default());
+        let record = single_record(&config);
+        let mut publisher = HealthPublisher::default();
         let mut running = Box::pin(run_single(
             record.clone(),
             &component,
@@ -166,7 +169,7 @@ fn start(arguments: &Arguments) -> Result<(), Failure> {
         });
         result
     })?;
-    if has_finished.is_some_and(|it| !it.load(Ordering::Relaxed)) {
+    if has_finished.is_some_and(|flag| !flag.load(Ordering::Relaxed)) {
         let text = "a signal stopped the sink before it had caught up";
         return Err(Failure::failed("interrupted", text).advise("run it again to continue"));
     }

@@ -175,8 +175,8 @@ async fn tail(arguments: &Arguments) -> Result<(), Failure> {
         );
     }
     // Materialize refuses an unknown key column without naming the others.
-    let names = Vec::from_iter(columns.iter().flatten().map(|it| it.name.clone()));
-    let has_unknown_key = !names.is_empty() && key.iter().any(|it| !names.contains(it));
+    let names = Vec::from_iter(columns.iter().flatten().map(|column| column.name.clone()));
+    let has_unknown_key = !names.is_empty() && key.iter().any(|column| !names.contains(column));
     let spill =
         SpillFiles::open(arguments.spill_dir()).map_err(|e| live_failure(LiveFailure::Spill(e)))?;
     let planned = tokio::select! {
@@ -265,7 +265,7 @@ impl Connection {
         let columns = columns.await.unwrap_or_default();
         split_key(
             &list,
-            &Vec::from_iter(columns.iter().map(|it| it.name.as_str())),
+            &Vec::from_iter(columns.iter().map(|column| column.name.as_str())),
         )
     }
 

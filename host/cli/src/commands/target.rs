@@ -69,7 +69,8 @@ struct LocalSink {
 
 impl LocalSink {
     fn new(component: Option<&ComponentPlace>, config: &Config) -> Self {
-        let (file, sink_id) = (config.path(), config.sink_id.clone());
+        let file = config.path();
+        let sink_id = config.sink_id.clone();
         let (origin, deployed) = if file.is_file() {
             let origin = format!("as {} configures it", file.display());
             (origin, remote::deploy::default_name(file, component))
@@ -91,9 +92,12 @@ impl LocalSink {
         if !server.is_given() {
             return None;
         }
-        let mut found = self.names.iter().map(|it| ServedSink::find(server, it));
+        let mut found = self
+            .names
+            .iter()
+            .map(|tenant| ServedSink::find(server, tenant));
         let warning = match found.find_map(Result::transpose) {
-            Some(Ok(found)) => return Some(found).filter(|it| !it.runs_here(&self.sink_id)),
+            Some(Ok(found)) => return Some(found).filter(|sink| !sink.runs_here(&self.sink_id)),
             Some(Err(error)) => format!("cannot check whether it has this sink too: {error}"),
             // `deploy --name` may have given it any name.
             None => {

@@ -60,7 +60,8 @@ pub async fn show(progress: Arc<Progress>, style: Style) {
     let mut has_caught_up = false;
     loop {
         tokio::time::sleep(LOOK).await;
-        let (mut snapshot, at) = (progress.snapshot(), Instant::now());
+        let mut snapshot = progress.snapshot();
+        let at = Instant::now();
         let clock = UNIX_EPOCH.elapsed().unwrap_or_default();
         let lag = clock.saturating_sub(Duration::from_millis(progress.current_frontier()));
         let is_current = snapshot.seen.activity.delivers()

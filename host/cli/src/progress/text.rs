@@ -62,7 +62,7 @@ pub fn line(now: Snapshot, sent: u64, rate: u64) -> String {
             sent => counted(HumanCount(sent), "row sent", "rows sent"),
         },
         HumanCount(rate),
-        match now.seen.margin_ms.filter(|_| now.is_margin_low) {
+        let low_margin = if now.is_margin_low { now.seen.margin_ms } else { None }; match low_margin {
             Some(margin @ 0..) => {
                 let margin = Duration::from_secs(margin.unsigned_abs() / 1000);
                 format!(", {} of history left", humantime::format_duration(margin))

@@ -56,7 +56,11 @@ impl Fields {
     /// sink by its id.
     fn worded(&self, is_server: bool) -> Option<String> {
         let message = self.typed.as_ref()?;
-        let served = self.sink_id.as_deref().filter(|_| is_server);
+        let served = if is_server {
+            self.sink_id.as_deref()
+        } else {
+            None
+        };
         let audience = served.map_or_else(reader::log_audience, |id| {
             Audience::of_named(Form::File, id)
         });
@@ -69,7 +73,7 @@ impl Fields {
             "message" => bounded(value),
             _ => format!("{name}={}", bounded(value)),
         });
-        let typed = self.worded(is_server).map(|it| bounded(&it));
+        let typed = self.worded(is_server).map(|message| bounded(&message));
         Vec::from_iter(typed.into_iter().chain(plain)).join(" ")
     }
 }
@@ -100,7 +104,8 @@ where
         mut writer: Writer<'_>,
         event: &Event<'_>,
     ) -> fmt::Result {
-        let (mut line, mut fields) = (String::new(), Fields::default());
+        let mut line = String::new();
+        let mut fields = Fields::default();
         self.0
             .format_event(context, Writer::new(&mut line), event)?;
         event.record(&mut fields);
@@ -170,7 +175,7 @@ mod tests {
         assert!(text.len() < MAX_MESSAGE + 1000, "{}", text.len());
         let lines: Vec<Value> = text
             .lines()
-            .map(|it| serde_json::from_str(it).unwrap())
+            .map(|line| serde_json::from_str(line).unwrap())
             .collect();
         assert_eq!(
             lines[0]["message"],

@@ -48,7 +48,8 @@ fn output_that_cannot_be_written_is_an_error() {
 
 #[test]
 fn a_url_in_place_of_a_name_is_never_printed() {
-    let (database, webhook) = ("postgres://u:hunter2@h/d", "https://h/hunter2");
+    let database = "postgres://u:hunter2@h/d";
+    let webhook = "https://h/hunter2";
     for (arguments, advice) in [
         (&["run", "postgres", database][..], "--to"),
         (&["run", "webhook", webhook], "--to"),
@@ -71,7 +72,7 @@ fn the_version_names_the_release_and_the_commit() {
     let head = Command::new("git")
         .args(["--git-dir=../../.git", "rev-parse", "HEAD"])
         .output();
-    if let Some(named) = option_env!("MZ_WASM_SINK_COMMIT").filter(|it| !it.is_empty()) {
+    if let Some(named) = option_env!("MZ_WASM_SINK_COMMIT").filter(|commit| !commit.is_empty()) {
         expected += &format!(" ({named:.7})\n");
     } else if let Some(head) = head.ok().filter(|head| head.status.success()) {
         expected += &format!(" ({:.7})\n", String::from_utf8_lossy(&head.stdout));

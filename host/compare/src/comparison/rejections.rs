@@ -49,9 +49,10 @@ impl Rejections {
     pub fn new<'a>(form: &Form, entries: impl IntoIterator<Item = &'a Entry>) -> Self {
         let mut keys: HashMap<_, Rejected> = HashMap::new();
         for entry in entries {
-            let (Some(texts), count) = (&entry.text, entry.change.count) else {
+            let Some(texts) = &entry.text else {
                 continue;
             };
+            let count = entry.change.count;
             if entry.change.op == "put" {
                 if let Some(row) = form.row_of(texts) {
                     let rejected = keys.entry(row.key).or_default();

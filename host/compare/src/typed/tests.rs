@@ -67,7 +67,8 @@ fn verify_accepts_each_spelling_of_a_value_and_no_other_value() {
             let page =
                 format!(r#"[{{"k":{key},"v":{json},"mz:normalize":{{"v":["{declared}"]}}}}]"#);
             let form = Form::with_values(&view, Envelope::Upsert, ValueForm::Typed, &page).unwrap();
-            let (found, expected) = (form.of_page(&page).unwrap(), form.of_chunk(&rows, 0));
+            let found = form.of_page(&page).unwrap();
+            let expected = form.of_chunk(&rows, 0);
             assert_eq!(found[0].key, expected.key, "{sql} {key}");
             assert_eq!(found[0].rest == expected.rest, is_equal, "{sql} {json}");
             // A repair needs the exact key for a delete. Skip the cases with array bounds or JSON

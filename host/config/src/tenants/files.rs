@@ -234,7 +234,11 @@ impl Folder {
 /// The name of `path`, if that is directly in `folder`. Unless such an entry is a link, it need not be
 /// resolved, which takes a system call for each component of the path.
 fn name_in<'a>(folder: &Path, path: &'a Path) -> Option<&'a OsStr> {
-    path.file_name().filter(|_| path.parent() == Some(folder))
+    if path.parent() == Some(folder) {
+        path.file_name()
+    } else {
+        None
+    }
 }
 
 /// The metadata of `path`, if that is a regular file in `folder`.
@@ -308,7 +312,7 @@ mod tests {
         for link in ["link.wasm", "link.toml"] {
             symlink("../other/x.wasm", path("sinks/acme").join(link)).unwrap();
         }
-        let [own, other] = ["acme/a", "other/x"].map(|it| path(&format!("sinks/{it}.wasm")));
+        let [own, other] = ["acme/a", "other/x"].map(|name| path(&format!("sinks/{name}.wasm")));
         let usable = [
             "a.wasm",
             "sub/../a.wasm",
@@ -341,7 +345,8 @@ mod tests {
 
     #[test]
     fn a_folder_that_has_become_a_link_is_not_followed_out_of_the_directory() {
-        let (directory, outside) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let directory = tempfile::tempdir().unwrap();
+        let outside = tempfile::tempdir().unwrap();
         let path = directory.path().join("tenant");
         fs::create_dir(&path).unwrap();
         let folder = Folder::open(directory.path())

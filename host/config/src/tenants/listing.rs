@@ -55,7 +55,7 @@ impl Listing {
     #[must_use]
     pub fn last_valid_grants(&self, earlier: &Self) -> Self {
         let mut tenants = self.tenants.clone();
-        for (name, tenant) in tenants.iter_mut().filter(|it| it.1.is_none()) {
+        for (name, tenant) in tenants.iter_mut().filter(|tenant| tenant.1.is_none()) {
             *tenant = earlier.tenants.get(name).cloned().flatten();
         }
         Self {
@@ -106,7 +106,9 @@ impl Listing {
     pub fn max_component_bytes(&self) -> BTreeMap<String, u64> {
         let tenants = self.tenants.iter();
         tenants
-            .filter_map(|(name, it)| Some((name.clone(), it.as_ref()?.0.limits.component.size)))
+            .filter_map(|(name, tenant)| {
+                Some((name.clone(), tenant.as_ref()?.0.limits.component.size))
+            })
             .collect()
     }
 

@@ -312,7 +312,8 @@ impl Tenant {
 
     /// All sinks of the process run in places of the same size, which is that of the defaults.
     fn fits_places(&self, file: &File) -> Result<(), ConfigError> {
-        let (limits, most) = (&self.limits.component, ComponentLimits::default());
+        let limits = &self.limits.component;
+        let most = ComponentLimits::default();
         for (setting, value, most) in [
             ("memories", limits.memories, most.memories),
             ("tables", limits.tables, most.tables),

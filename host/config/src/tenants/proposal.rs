@@ -86,7 +86,7 @@ impl Proposal {
     /// Returns an error that names the quota.
     pub fn check_quota(&self, listing: &Listing) -> Result<(), ConfigError> {
         let names = listing.sinks.keys();
-        let others = names.filter(|it| it.tenant == self.name.tenant && **it != self.name);
+        let others = names.filter(|name| name.tenant == self.name.tenant && **name != self.name);
         tenant_of(&listing.tenants, &self.name, others.count(), self.path()).map(drop)
     }
 

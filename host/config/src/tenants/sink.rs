@@ -112,7 +112,7 @@ impl SinkFile {
     /// Reads the file of a sink.
     pub fn read(file: &File) -> Result<Self, ConfigError> {
         parse::read(&file.text, &file.path).map_err(|error| match error {
-            ConfigError::Field { field, .. } if OF_OPERATOR.split(' ').any(|it| it == field) => {
+            ConfigError::Field { field, .. } if OF_OPERATOR.split(' ').any(|key| key == field) => {
                 let message = "only the operator can set this, in the tenant's settings; remove it";
                 file.invalid(&field, message)
             }
@@ -178,7 +178,8 @@ impl SinkFile {
     ) -> Result<Config, ConfigError> {
         let folder = serve.state_dir.join(&name.tenant).join(&name.sink);
         let tenant = tenant.clone();
-        let (checkpoint, letters) = (tenant.checkpoint.store, tenant.dead_letter.store);
+        let checkpoint = tenant.checkpoint.store;
+        let letters = tenant.dead_letter.store;
         let mut ledger = tenant.ledger;
         ledger
             .store
@@ -364,7 +365,8 @@ impl TenantSink {
         serve: &Serve,
         env: impl Fn(&str) -> Option<String>,
     ) -> Result<Self, ConfigError> {
-        let ([own, _], [_, of_tenant]) = (&self.files, &new.files);
+        let [own, _] = &self.files;
+        let [_, of_tenant] = &new.files;
         let tenant = (Tenant::read(of_tenant, &env)?, of_tenant.clone());
         SinkFile::read(own)?.describe(name, own, &tenant, serve, &env)
     }

@@ -51,7 +51,11 @@ fn violations_of_the_schema_name_their_settings() {
         r#"{"properties": {"url": {}}, "required": ["url"], "additionalProperties": false}"#;
     let config = parse(&format!("{VIEWS}sink.tabel = 1")).unwrap();
     let violations = config.sink_violations(schema).unwrap();
-    let mut found = Vec::from_iter(violations.iter().map(|it| (&*it.field, it.is_missing)));
+    let mut found = Vec::from_iter(
+        violations
+            .iter()
+            .map(|violation| (&*violation.field, violation.is_missing)),
+    );
     found.sort();
     assert_eq!(found, [("sink.tabel", false), ("sink.url", true)]);
 }

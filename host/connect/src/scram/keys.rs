@@ -63,7 +63,8 @@ impl KeyCache {
         if let Some(key) = *entry {
             return Ok(key);
         }
-        let (derive, permit) = (self.derive, self.permits.clone().acquire_owned().await);
+        let derive = self.derive;
+        let permit = self.permits.clone().acquire_owned().await;
         // The thread owns the entry, so the result is kept even if this login is abandoned.
         let derivation = tokio::task::spawn_blocking(move || {
             let _permit = permit;

@@ -55,7 +55,9 @@ impl Binding {
         mechanisms: &[u8],
         end_point: Option<Vec<u8>>,
     ) -> Result<Self, ScramError> {
-        let offers = |name: &str| (mechanisms.split(|&b| b == 0)).any(|it| it == name.as_bytes());
+        let offers = |name: &str| {
+            (mechanisms.split(|&b| b == 0)).any(|mechanism| mechanism == name.as_bytes())
+        };
         match end_point {
             Some(digest) if offers(MECHANISM_PLUS) => Ok(Self::EndPoint(digest)),
             _ if !offers(MECHANISM) => Err(ScramError::Mechanism),
@@ -168,7 +170,9 @@ impl ClientFinal {
 fn parse_challenge(challenge: &str) -> Result<(&str, Vec<u8>, NonZeroU32), ScramError> {
     let mut attributes = challenge.split(',');
     let mut next = |name: &str| {
-        let value = attributes.next().and_then(|it| it.strip_prefix(name));
+        let value = attributes
+            .next()
+            .and_then(|attribute| attribute.strip_prefix(name));
         value.ok_or(ScramError::Invalid)
     };
     let nonce = next("r=")?;
@@ -241,7 +245,8 @@ mod tests {
 
     #[test]
     fn the_channel_is_bound_whenever_both_sides_can() {
-        let (plain, both) = ("SCRAM-SHA-256\0\0", "SCRAM-SHA-256-PLUS\0SCRAM-SHA-256\0\0");
+        let plain = "SCRAM-SHA-256\0\0";
+        let both = "SCRAM-SHA-256-PLUS\0SCRAM-SHA-256\0\0";
         for (mechanisms, end_point, expected) in [
             (both, Some(vec![1]), Ok(Binding::EndPoint(vec![1]))),
             (both, None, Ok(Binding::Unsupported)),

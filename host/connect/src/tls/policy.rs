@@ -111,12 +111,16 @@ pub(super) fn check_path(
     now: UnixTime,
 ) -> Result<(), Error> {
     let leaf = path.end_entity();
-    if anchors.certificates.iter().any(|it| **it == *leaf.der()) {
+    if anchors
+        .certificates
+        .iter()
+        .any(|certificate| **certificate == *leaf.der())
+    {
         return Ok(());
     }
     let sent: Vec<_> = path
         .intermediate_certificates()
-        .map(|it| it.der())
+        .map(|certificate| certificate.der())
         .collect();
     let mut below = 0;
     for intermediate in &sent {
@@ -135,7 +139,7 @@ pub(super) fn check_path(
         if extension::<NameConstraints>(upper)?.is_none() {
             continue;
         }
-        let encode = |it: &Certificate| it.to_der().map(CertificateDer::from);
+        let encode = |certificate: &Certificate| certificate.to_der().map(CertificateDer::from);
         let encoded = encode(upper).map_err(|_| CertificateError::BadEncoding)?;
         let roots: Vec<_> = anchor_from_trusted_cert(&encoded).into_iter().collect();
         let issuers: Vec<_> =
@@ -159,15 +163,20 @@ pub(super) fn check_trusted(
     now: UnixTime,
 ) -> Result<Vec<Certificate>, Error> {
     let mut path: Vec<Certificate> = Vec::new();
-    while let Some(issuer) = (copies.into_iter())
-        .min_by_key(|it| (check_issuer(it, below).is_err(), validity(it, now).is_err()))
-    {
+    while let Some(issuer) = (copies.into_iter()).min_by_key(|copy| {
+        (
+            check_issuer(copy, below).is_err(),
+            validity(copy, now).is_err(),
+        )
+    }) {
         check_issuer(&issuer, below)?;
         below += path_length(&issuer);
         copies = Vec::new();
         if !is_self_issued(&issuer) {
             let trusted = anchors.certificates.iter().flat_map(parse);
-            copies.extend(trusted.filter(|it| !path.contains(it) && has_issued(it, &issuer)));
+            copies.extend(
+                trusted.filter(|trusted| !path.contains(trusted) && has_issued(trusted, &issuer)),
+            );
         }
         path.push(issuer);
     }
@@ -212,7 +221,9 @@ pub(super) fn check_issuer(issuer: &Certificate, below: usize) -> Result<(), Err
 /// The checks of extensions that apply to every certificate of a path.
 pub(super) fn check_use(certificate: &Certificate) -> Result<(), Error> {
     let mut extensions = certificate.tbs_certificate.extensions.iter().flatten();
-    if extensions.any(|it| it.critical && !KNOWN_EXTENSIONS.contains(&it.extn_id)) {
+    if extensions
+        .any(|extension| extension.critical && !KNOWN_EXTENSIONS.contains(&extension.extn_id))
+    {
         return Err(Rule::CriticalExtension.broken_by(certificate));
     }
     match extension::<ExtendedKeyUsage>(certificate)? {

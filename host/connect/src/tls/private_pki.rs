@@ -45,7 +45,9 @@ fn find_path(
     anchors: &Anchors,
     now: UnixTime,
 ) -> Result<(), Error> {
-    let (mut current, mut below, mut refusal) = (leaf.clone(), 0, None);
+    let mut current = leaf.clone();
+    let mut below = 0;
+    let mut refusal = None;
     let mut passes = |result: Result<(), Error>| {
         let is_ok = result.is_ok();
         refusal = refusal.take().or(result.err());
@@ -54,7 +56,7 @@ fn find_path(
     loop {
         let issuers = trusted.iter().filter(|issuer| has_issued(issuer, &current));
         let issuers: Vec<_> = issuers
-            .filter(|it| passes(unconstrained(it)))
+            .filter(|issuer| passes(unconstrained(issuer)))
             .cloned()
             .collect();
         if !issuers.is_empty()

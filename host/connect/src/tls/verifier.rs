@@ -68,7 +68,9 @@ impl ServerCertVerifier for Verifier {
                 }
                 let second = file.as_ref().map(|file| chain.verify(&file.current()));
                 let unknown = Err(CertificateError::UnknownIssuer.into());
-                second.filter(|it| *it != unknown).unwrap_or(Err(first))
+                second
+                    .filter(|error| *error != unknown)
+                    .unwrap_or(Err(first))
             }),
         }?;
         Ok(ServerCertVerified::assertion())
@@ -148,7 +150,8 @@ impl Chain<'_> {
     }
 
     fn verify_web_pki(&self, anchors: &Anchors) -> Result<(), Error> {
-        let (store, now) = (&anchors.store, self.now);
+        let store = &anchors.store;
+        let now = self.now;
         let leaf = ParsedCertificate::try_from(self.leaf)?;
         let refusal = Cell::new(None);
         // On an error, webpki continues with any other path.
@@ -159,8 +162,10 @@ impl Chain<'_> {
             })
         };
         let has_path = EndEntityCert::try_from(self.leaf).is_ok_and(|leaf| {
-            let (algorithms, usage) = (ALGORITHMS.all, KeyUsage::server_auth());
-            let (roots, sent) = (&store.roots, self.intermediates);
+            let algorithms = ALGORITHMS.all;
+            let usage = KeyUsage::server_auth();
+            let roots = &store.roots;
+            let sent = self.intermediates;
             leaf.verify_for_usage(
                 algorithms,
                 roots,
@@ -174,7 +179,8 @@ impl Chain<'_> {
         });
         if !has_path {
             // Only rustls can turn webpki's errors into its own.
-            let (sent, algorithms) = (self.intermediates, ALGORITHMS.all);
+            let sent = self.intermediates;
+            let algorithms = ALGORITHMS.all;
             verify_server_cert_signed_by_trust_anchor(&leaf, store, sent, now, algorithms)?;
             return Err(refusal
                 .take()

@@ -84,7 +84,10 @@ impl Templates {
     ) -> Result<(), CatalogError> {
         let is_requested = view.needs_snapshot && stored.is_released();
         let recorded = stored.annotations().templates;
-        let Some(then) = recorded.filter(|_| stored.frontier.is_some() && !is_requested) else {
+        if stored.frontier.is_none() || is_requested {
+            return Ok(());
+        }
+        let Some(then) = recorded else {
             return Ok(());
         };
         let now = self.digests(&stored.views);

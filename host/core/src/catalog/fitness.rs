@@ -18,12 +18,12 @@ impl Object {
     /// Returns [`CatalogError::Indexed`] if the check fails.
     pub fn check_index(&self) -> Result<(), CatalogError> {
         // An index on a plain view is harmless, because the view has no stored history to hide.
-        match self.index.clone().filter(|_| !self.is_computed()) {
-            None => Ok(()),
-            Some(index) => Err(CatalogError::Indexed {
+        match &self.index {
+            Some(index) if !self.is_computed() => Err(CatalogError::Indexed {
                 object: self.name(),
-                index,
+                index: index.clone(),
             }),
+            _ => Ok(()),
         }
     }
 
@@ -120,7 +120,8 @@ impl Object {
     /// is compacted until the history is as long as the retention.
     pub fn history_left(&self, found: Frontiers, committed: Frontier) -> i128 {
         let as_of = i128::from(committed) - 1;
-        let (read, write) = (i128::from(found.read), i128::from(found.write));
+        let read = i128::from(found.read);
+        let write = i128::from(found.write);
         let oldest = read.min(write - self.retention.as_millis() as i128);
         match as_of < read {
             true => as_of - read,

@@ -202,10 +202,8 @@ pub fn check_identity(then: &ViewIdentity, now: &ViewIdentity) -> Result<(), Cat
                 .collect();
             list.join(", ")
         };
-        let (gone, new) = (
-            show(&then.columns, &now.columns),
-            show(&now.columns, &then.columns),
-        );
+        let gone = show(&then.columns, &now.columns);
+        let new = show(&now.columns, &then.columns);
         return Err(CatalogError::SchemaMismatch {
             object: now.object.clone(),
             difference: if gone == new {

@@ -77,7 +77,9 @@ impl Inputs {
     }
 
     fn stored(&self, reader: &str) -> Result<Vec<&ResolvedObject>, CatalogError> {
-        let (mut stored, mut seen, mut readers) = (Vec::new(), BTreeSet::new(), vec![reader]);
+        let mut stored = Vec::new();
+        let mut seen = BTreeSet::new();
+        let mut readers = vec![reader];
         while let Some(reader) = readers.pop() {
             for input in self.of(reader) {
                 let input = input?;
@@ -129,7 +131,8 @@ impl Inputs {
 
 /// Intersects the readable time ranges of several objects. Returns `None` if any range is unknown.
 fn intersect(mut all: impl Iterator<Item = Option<Frontiers>>) -> Option<Frontiers> {
-    let (read, write) = (0, CLOSED);
+    let read = 0;
+    let write = CLOSED;
     all.try_fold(Frontiers { read, write }, |common, next| {
         Some(Frontiers {
             read: common.read.max(next?.read),
@@ -158,7 +161,11 @@ impl Object {
     /// Returns the id to use in checkpoints and logs. A query is identified by its digest, because
     /// checkpoints and logs must not contain its SQL.
     pub(crate) fn short_id(&self) -> &str {
-        let digest = self.shard.as_deref().filter(|_| self.is_query());
+        let digest = if self.is_query() {
+            self.shard.as_deref()
+        } else {
+            None
+        };
         digest.unwrap_or(&self.id)
     }
 }

@@ -84,7 +84,8 @@ impl BatchLookUp {
         let Step::Details(at) = self.step else {
             return Vec::new();
         };
-        let (ids, details) = (self.ids(), &DETAILS[at + 1..]);
+        let ids = self.ids();
+        let details = &DETAILS[at + 1..];
         details.iter().map(|detail| detail.query(&ids)).collect()
     }
 

@@ -98,7 +98,8 @@ impl ObjectRef {
         // Refuse NUL early. The wire protocol cannot carry it, so one name with a NUL would fail
         // the lookup of all the other names too.
         let (parts, query) = match self {
-            Self::Named(name) => (split_name(name).filter(|_| !name.contains('\0')), None),
+            Self::Named(name) if name.contains('\0') => (None, None),
+            Self::Named(name) => (split_name(name), None),
             Self::Query(sql) if sql.contains('\0') => return refuse("contains NUL; remove it"),
             Self::Query(sql) if sql.is_empty() => return refuse("is empty; write one SELECT"),
             // Semicolons are refused even in strings and comments, so that this check does not
@@ -237,7 +238,8 @@ impl ObjectName {
 
 /// Parses the elements of a one-dimensional array in PostgreSQL's text format.
 fn array_elements(array: &str) -> Vec<String> {
-    let (mut elements, mut element) = (Vec::new(), String::new());
+    let mut elements = Vec::new();
+    let mut element = String::new();
     let mut chars = array.chars().skip(1);
     let mut quoted = false;
     while let Some(c) = chars.next() {

@@ -219,7 +219,7 @@ impl ResolvedObject {
     ) -> Result<View, CatalogError> {
         let name = name.unwrap_or(&self.object.full_name[2]);
         let infers = key.is_empty() && envelope == Envelope::Upsert;
-        let inferred = self.inferred_key().filter(|_| infers);
+        let inferred = if infers { self.inferred_key() } else { None };
         let key = inferred.as_deref().unwrap_or(key);
         let object = self.object.with_key_column(key);
         let view = object.view(name, key, envelope)?;

@@ -158,7 +158,8 @@ mod tests {
         let name = ["db", "s", "total"].map(String::from);
         let mut found = ResolvedObject::named_only("u1".into(), name, "VIEW".into());
         for (name, nullable) in [("sum", true), ("n", false)] {
-            let (name, ty) = (name.into(), ColumnType::Int64);
+            let name = name.into();
+            let ty = ColumnType::Int64;
             let column = Column { name, ty, nullable };
             found.object.columns.push((column, "bigint".into()));
         }
@@ -203,7 +204,8 @@ mod tests {
             let mut then = [found.object.identity(&view, Envelope::Upsert)];
             then[0].key = Vec::from_iter(recorded.map(String::from));
             let earlier = recorded.map_or(EarlierKey::Assumed, |_| EarlierKey::Recorded(&then));
-            let (object, name) = ("total".into(), None);
+            let object = "total".into();
+            let name = None;
             let views = vec![ViewConfig { object, name, key }];
             let config = SessionConfig::new("s".into(), "d".into(), views, Envelope::Upsert);
             let views = earlier.apply(&[found], &config, &[view]);

@@ -157,7 +157,8 @@ impl Annotations {
         next.replayed.retain(|name, _| is_listed(name));
         next.replace.retain(|name, _| is_listed(name));
         if settings.component.is_some() && settings.component != self.component {
-            (next.component, next.renamed_to) = (settings.component.clone(), None);
+            next.component = settings.component.clone();
+            next.renamed_to = None;
         }
         next.paths = settings.paths_digest();
         next.numbers = settings.numbers.clone();

@@ -133,7 +133,11 @@ impl Claim {
                     .receiver
                     .filter(|_| keeps_rows)
                     .or(self.binding.receiver),
-                query: recorded.query.filter(|_| keeps_rows).or(self.binding.query),
+                query: if keeps_rows {
+                    recorded.query.or(self.binding.query)
+                } else {
+                    self.binding.query
+                },
                 // Keep the recorded release even if it is `None`, because a missing release can
                 // make the next worker take a snapshot.
                 release: recorded.release,

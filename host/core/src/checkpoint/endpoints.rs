@@ -111,7 +111,8 @@ mod tests {
 
     #[test]
     fn a_new_endpoint_is_reported_until_it_is_accepted_or_the_model_changes() {
-        let (first, moved) = (endpoints("http://a/x", "m"), endpoints("http://a/y", "m"));
+        let first = endpoints("http://a/x", "m");
+        let moved = endpoints("http://a/y", "m");
         assert!(first.changed(&Digests::new()).is_empty());
         let recorded = moved.next(&first.next(&Digests::new()));
         assert_eq!(moved.changed(&recorded), ["v"]);

@@ -75,7 +75,8 @@ impl OrderBuilder {
         for (rank, row) in ranks.into_iter().zip(0..) {
             by_rank.entry(rank).or_default().push(row);
         }
-        let (part, is_whole) = (self.parts.len(), by_rank.len() == 1);
+        let part = self.parts.len();
+        let is_whole = by_rank.len() == 1;
         self.groups.extend(by_rank.into_iter().map(|(rank, rows)| {
             let rows = if is_whole { Vec::new() } else { rows };
             Group { rank, part, rows }
@@ -87,7 +88,8 @@ impl OrderBuilder {
     pub fn finish(mut self) -> Option<Order> {
         self.groups.sort_by_key(|group| group.rank);
         let selection = |groups: &[Group]| {
-            let (part, positions) = (groups[0].part, self.parts[groups[0].part].clone());
+            let part = groups[0].part;
+            let positions = self.parts[groups[0].part].clone();
             let rows = groups.iter().flat_map(|group| &group.rows);
             let rows: Arc<[u32]> = rows.copied().collect();
             let has_all = rows.len() as u64 == positions.end - positions.start;

@@ -113,7 +113,10 @@ impl PieceSize {
     /// Returns how many rows fit in the rest of the allowance. Beyond it, the quota may end at any
     /// request, so the pieces start small again and double.
     fn rows_within_allowance(&self) -> Option<u64> {
-        let Allowance { requests, rows } = self.allowance.filter(|_| !self.was_free())?;
+        if self.was_free() {
+            return None;
+        }
+        let Allowance { requests, rows } = self.allowance?;
         let distance = requests.abs_diff(self.spent()).max(1);
         let rows_per_request = self.rows_per_request.max(rows as f64 / requests as f64);
         Some(((distance as f64 * rows_per_request).round() as u64).max(1))
@@ -234,7 +237,8 @@ impl PieceSize {
         if self.successes == 0 && self.min_factor == MIN_FACTOR_AFTER_FAILURE {
             self.rows = self.rows.div_ceil(2);
         }
-        (self.successes, self.min_factor) = (0, MIN_FACTOR_AFTER_FAILURE);
+        self.successes = 0;
+        self.min_factor = MIN_FACTOR_AFTER_FAILURE;
         self.resize(self.affordable(), 0);
     }
 
@@ -263,8 +267,11 @@ mod tests {
     /// Delivers 100,000 rows to a sink that needs `cost` requests for a piece, and whose target fails
     /// every request beyond `quota` in a window. Returns the numbers of pieces and accepted requests.
     fn load(cost: fn(u64) -> u64, quota: u64) -> (u64, u64) {
-        let (mut size, mut traffic) = (PieceSize::default(), Traffic::default());
-        let (mut left, mut window, mut pieces) = (100_000, quota, 0);
+        let mut size = PieceSize::default();
+        let mut traffic = Traffic::default();
+        let mut left = 100_000;
+        let mut window = quota;
+        let mut pieces = 0;
         while left > 0 {
             let rows = size.begin(Some(traffic)).min(left);
             traffic.requests += cost(rows).min(window);
@@ -274,7 +281,8 @@ mod tests {
                 window = quota;
             } else {
                 size.delivered(rows, Some(traffic));
-                (left, window) = (left - rows, window - cost(rows));
+                left = left - rows;
+                window = window - cost(rows);
             }
         }
         (pieces, traffic.requests)
@@ -284,7 +292,8 @@ mod tests {
     fn nightly_rows(cost: fn(u64) -> u64, quota: u64) -> [u64; 3] {
         let mut allowance = None;
         [(); 3].map(|()| {
-            let (mut traffic, mut delivered) = (Traffic::default(), 0);
+            let mut traffic = Traffic::default();
+            let mut delivered = 0;
             let mut size = PieceSize {
                 allowance,
                 ..PieceSize::default()
@@ -378,8 +387,10 @@ mod tests {
     /// Delivers 100,000 rows through a quota whose pauses the host waits out. Returns the requests of
     /// each piece.
     fn paused_load(rows_per_request: u64, quota: u64) -> Vec<u64> {
-        let (mut size, mut traffic) = (PieceSize::default(), Traffic::default());
-        let (mut left, mut pieces) = (100_000, Vec::new());
+        let mut size = PieceSize::default();
+        let mut traffic = Traffic::default();
+        let mut left = 100_000;
+        let mut pieces = Vec::new();
         while left > 0 {
             let rows = size.begin(Some(traffic)).min(left);
             let requests = rows.div_ceil(rows_per_request);
@@ -412,7 +423,8 @@ mod tests {
 
     #[test]
     fn rows_without_requests_do_not_enlarge_a_piece_beyond_a_small_quota() {
-        let (mut size, traffic) = (PieceSize::default(), Traffic::default());
+        let mut size = PieceSize::default();
+        let traffic = Traffic::default();
         let mut deliver = |mut left: u64| {
             while left > 0 {
                 let rows = size.begin(Some(traffic)).min(left);

@@ -55,8 +55,10 @@ impl BatchKey {
         let is_comparable = self.follows_segments
             && earlier.follows_segments
             && (self.epoch, self.generation) == (earlier.epoch, earlier.generation);
-        let (mut earlier, mut moves) = (earlier.segments.iter().peekable(), Vec::new());
-        let (mut position, mut added) = (0, 0);
+        let mut earlier = earlier.segments.iter().peekable();
+        let mut moves = Vec::new();
+        let mut position = 0;
+        let mut added = 0;
         for segment @ (.., rows) in &self.segments {
             if earlier.next_if_eq(&segment).is_some() {
                 moves.push((position..position + rows, added));
@@ -130,9 +132,11 @@ impl Settled {
             return;
         }
         let earlier = std::mem::take(self);
-        let moves = earlier
-            .batch
-            .filter(|_| may_grow && earlier.order.is_none());
+        let moves = if may_grow && earlier.order.is_none() {
+            earlier.batch
+        } else {
+            None
+        };
         let moves = moves.and_then(|earlier| batch.moves_from(&earlier));
         self.batch = Some(batch.clone());
         self.unchecked.extend((rows > 0).then_some(0..rows));
@@ -198,8 +202,10 @@ impl Settled {
             self.hidden.insert(rows.clone());
             self.add(rows);
         }
-        (self.order, self.leading_deletes) = (order.map(Arc::new), verdicts.leading_deletes);
-        (self.late, self.optional) = (verdicts.late, verdicts.optional);
+        self.order = order.map(Arc::new);
+        self.leading_deletes = verdicts.leading_deletes;
+        self.late = verdicts.late;
+        self.optional = verdicts.optional;
         self.unchecked.clear();
     }
 
@@ -265,7 +271,8 @@ mod tests {
 
     #[test]
     fn a_deferred_batch_keeps_its_visible_rows_when_it_grows() {
-        let (mut settled, mut verdicts) = (Settled::default(), Verdicts::default());
+        let mut settled = Settled::default();
+        let mut verdicts = Verdicts::default();
         settled.begin(&batch(&[1, 2]), 20, true);
         verdicts.withheld = [0..2, 12..13].into();
         settled.decide(verdicts, None);

@@ -19,7 +19,9 @@ fn a_row_is_sent_unless_its_record_settles_it() {
     use Stage::{Conflict, DeadLetter, First, Overtaken};
     use State::{Deleted, Rejected};
     use Verdict::{Send, Skip, Unproved};
-    let (batch, replay, repair) = (Origin::Batch { since: 10 }, Origin::Replay, Origin::Repair);
+    let batch = Origin::Batch { since: 10 };
+    let replay = Origin::Replay;
+    let repair = Origin::Repair;
     #[rustfmt::skip]
     let cases: &[(_, _, _, _, &[_], _, _)] = &[
         ("foreign key", SHARED, batch, Deleted, &[], None, Skip),
@@ -110,7 +112,8 @@ fn views_and_deletes_go_first_then_the_keys_that_have_waited_longest_and_refused
     ] {
         let mut rows = Vec::from_iter(rows.into_iter().zip(0..));
         rows.sort_by_key(|&((_, view, op, time, ..), position)| {
-            let ((stage, cohort), time) = (place_of(position), (!is_netted).then_some(time));
+            let (stage, cohort) = place_of(position);
+            let time = (!is_netted).then_some(time);
             mode.rank(Change {
                 view,
                 op,

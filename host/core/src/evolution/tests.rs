@@ -175,7 +175,8 @@ fn lossless_changes_are_followed_and_resnapshot_accepts_exactly_one_other() {
 
 #[test]
 fn events_are_sent_again_only_with_refollow() {
-    let (policy, mut config) = (SchemaPolicy::following(), config());
+    let policy = SchemaPolicy::following();
+    let mut config = config();
     config.guarantee = Guarantee::AtLeastOnce;
     assert_eq!(
         outcome(&policy, &stored(&policy), "k bigint", &config),
@@ -190,7 +191,8 @@ fn events_are_sent_again_only_with_refollow() {
 
 #[test]
 fn ignored_columns_stay_out_when_others_change() {
-    let (policy, mut config) = (SchemaPolicy::following(), config());
+    let policy = SchemaPolicy::following();
+    let mut config = config();
     config.identity.ignore_new_columns = true;
     let (object, view, _) = object("private text, k bigint");
     let view = policy
@@ -227,7 +229,8 @@ fn only_settings_of_the_view_count_and_an_upgrade_changes_none() {
         (json!({ "fields": ["v"] }), "settings-changed"),
         (json!({ "embed": [{ "model": "m" }] }), "settings-changed"),
     ] {
-        let (without, with) = (policy(&json!({})), policy(&settings));
+        let without = policy(&json!({}));
+        let with = policy(&settings);
         let after = |then, now| outcome(now, &stored(then), OLD, &config());
         let released = SchemaPolicy::default();
         assert_eq!(
@@ -284,7 +287,8 @@ fn a_leased_sink_is_bound_to_the_settings_that_locate_its_target() {
         policy
     };
     let first = json!({"url": "https://u:p@a/", "index": "i", "batch": 1});
-    let (undeclared, declared) = (json!({}), json!({"mz:stored-settings": ["format"]}));
+    let undeclared = json!({});
+    let declared = json!({"mz:stored-settings": ["format"]});
     for (schema, name, value, expected) in [
         (&undeclared, "url", json!("https://u:rotated@a"), "resume"),
         (&undeclared, "batch", json!(2), "resume"),
@@ -294,7 +298,8 @@ fn a_leased_sink_is_bound_to_the_settings_that_locate_its_target() {
         (&declared, "index", json!("j"), "resume"),
         (&declared, "url", json!("https://b"), "settings-changed"),
     ] {
-        let (stored, mut settings) = (stored(&policy(schema, &first, "d")), first.clone());
+        let stored = stored(&policy(schema, &first, "d"));
+        let mut settings = first.clone();
         settings[name] = value;
         let now = policy(schema, &settings, "d");
         assert_eq!(
@@ -320,7 +325,8 @@ fn switching_the_form_of_values_needs_a_requested_snapshot() {
     };
     let mut events = config();
     events.guarantee = Guarantee::AtLeastOnce;
-    let (text, typed) = (ValueForm::Text, ValueForm::Typed);
+    let text = ValueForm::Text;
+    let typed = ValueForm::Typed;
     // A component upgrade may change `mz:stored-settings` at the same time, so test both schemas.
     for schema in ["{}", r#"{"mz:stored-settings":["format"]}"#] {
         for (then, now, config) in [(text, typed, &events), (typed, text, &config())] {
@@ -342,7 +348,8 @@ fn switching_the_form_of_values_needs_a_requested_snapshot() {
 #[test]
 fn the_advice_covers_every_view_with_changed_settings() {
     let mut policy = SchemaPolicy::following();
-    let (mut stored, (object, view, _)) = (stored(&policy), object(OLD));
+    let mut stored = stored(&policy);
+    let (object, view, _) = object(OLD);
     let views = ["a", "b", "c d"].map(|name| View {
         name: name.into(),
         ..view.clone()

@@ -231,7 +231,8 @@ impl BucketCodec {
     /// Creates a codec. `layout` must be the layout of `view`, `seed` is the manifest's seed, and
     /// `buckets` must be a power of two.
     pub fn new(view: &View, layout: &Layout, seed: u64, buckets: usize) -> Self {
-        let (mut columns, has_whole_rows) = (view.hashed_columns(), layout.has_whole_rows());
+        let mut columns = view.hashed_columns();
+        let has_whole_rows = layout.has_whole_rows();
         columns.retain(|(_, is_key)| *is_key || has_whole_rows);
         Self {
             fields: columns
@@ -265,7 +266,8 @@ impl BucketCodec {
                 row.push_text(value, ty);
             }
         }
-        let (mut sum, mut count) = (Sum::default(), 0_i64);
+        let mut sum = Sum::default();
+        let mut count = 0_i64;
         for version in versions {
             match version.state {
                 State::Present(digest) => sum += Sum::new(1, u64::from_le_bytes(digest)),

@@ -198,7 +198,9 @@ pub struct Presence {
 /// Returns the latest time at which the target may have had a row, or `None` if the target cannot
 /// have the row. `versions` are the row's [reduced](reduce) ledger entries.
 pub fn last_presence(versions: &[Version]) -> Option<Presence> {
-    let (mut last, mut count, mut highest) = (None, 0_i64, 0);
+    let mut last = None;
+    let mut count = 0_i64;
+    let mut highest = 0;
     for version in versions {
         count = match version.state {
             State::Counted { diff, .. } => count.saturating_add(diff),

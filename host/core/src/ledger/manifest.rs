@@ -282,7 +282,7 @@ impl Manifest {
             Some(load) => stored.load.as_ref() == Some(&load.id),
             None => self.tags.len() > 1 && self.tags.first() == stored.ledger.as_ref(),
         };
-        self.progress.filter(|_| is_next)
+        if is_next { self.progress } else { None }
     }
 
     /// Returns a time for a leased sink's next entries, which is later than that of all others.

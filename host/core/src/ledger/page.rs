@@ -149,7 +149,8 @@ impl RunBuilder {
         let key = |range: &Range<usize>| &self.keys[range.clone()];
         self.entries
             .sort_unstable_by(|a, b| a.0.cmp(&b.0).then_with(|| key(&a.1).cmp(key(&b.1))));
-        let (mut pages, mut versions) = (PageWriter::new(seed), Vec::new());
+        let mut pages = PageWriter::new(seed);
+        let mut versions = Vec::new();
         for group in self
             .entries
             .chunk_by(|a, b| a.0 == b.0 && key(&a.1) == key(&b.1))

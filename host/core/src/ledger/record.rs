@@ -90,7 +90,8 @@ fn write_quoted(text: &[u8], out: &mut Vec<u8>) {
     const QUOTED: u8 = 1;
     const DOUBLED: u8 = 2;
     static CLASSES: [u8; 256] = {
-        let (mut classes, mut byte) = ([0; 256], 0_u8);
+        let mut classes = [0; 256];
+        let mut byte = 0_u8;
         while byte.is_ascii() {
             classes[byte as usize] = match byte {
                 b'"' | b'\\' => DOUBLED,

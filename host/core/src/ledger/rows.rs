@@ -114,7 +114,8 @@ impl Layout {
     /// (`pairs_rows`), the columns may differ, because the stored rows can be
     /// [converted](Self::convert). The columns in common must still have the same text form.
     pub fn can_resync(&self, view: &View, envelope: Envelope, pairs_rows: bool) -> bool {
-        let (now, mut columns) = (Self::of(view, envelope), self.key.iter());
+        let now = Self::of(view, envelope);
+        let mut columns = self.key.iter();
         let agrees =
             columns.all(|(name, form)| now.key.get(name).is_none_or(|current| current == form));
         now.has_key_of(self)
@@ -134,7 +135,7 @@ impl Layout {
             while let Some(column) = columns.next_if(|(name, _)| *name <= target_column.0) {
                 let value: Option<&[u8]>;
                 (value, key) = postcard::take_from_bytes(key).map_err(|_| Corrupt)?;
-                found = value.filter(|_| column == target_column);
+                found = if column == target_column { value } else { None };
             }
             append(&found.map(serde_bytes::Bytes::new), out);
         }
@@ -327,7 +328,8 @@ impl RowCodec {
 
     /// Returns the ledger entry that records the change at `row`.
     pub fn version(&mut self, chunk: &Chunk, row: usize) -> Version {
-        let (op, count) = (chunk.op(row), chunk.count(row));
+        let op = chunk.op(row);
+        let count = chunk.count(row);
         let is_set = |column: &usize| chunk.columns[*column].get(row) != Value::Null;
         let state = match op {
             _ if self.digested.is_empty() => {
@@ -392,7 +394,8 @@ impl RowCodec {
         (time, ordinal, diff): (Timestamp, u32, i64),
         chunk: &mut Chunk,
     ) -> Result<(), Corrupt> {
-        let (mut rest, mut values) = (key, vec![None; self.types.len()]);
+        let mut rest = key;
+        let mut values = vec![None; self.types.len()];
         for column in &self.key {
             (values[*column], rest) =
                 postcard::take_from_bytes::<Option<&[u8]>>(rest).map_err(|_| Corrupt)?;

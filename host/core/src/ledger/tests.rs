@@ -112,7 +112,8 @@ fn a_key_of_any_type_becomes_the_same_row_again() {
         (T::Other("text[]".into()), Some("{\"a b\",NULL}")),
     ] {
         let view = view(&[("k", ty)]);
-        let (chunk, mut key) = (row(&view, &[value]), Vec::new());
+        let chunk = row(&view, &[value]);
+        let mut key = Vec::new();
         let mut codec = RowCodec::new(&view, &Layout::of(&view, Envelope::Diff), 1);
         codec.key(&chunk, 0, &mut key);
         let mut again = chunk.empty_like();
@@ -146,11 +147,13 @@ fn digests_survive_added_reordered_and_widened_columns() {
 #[test]
 fn a_page_has_a_stable_encoding_and_detects_damage() {
     let view = view(&[("k", ColumnType::Int32), ("a", ColumnType::Text)]);
-    let (chunk, mut key) = (row(&view, &[Some("12"), Some("x")]), Vec::new());
+    let chunk = row(&view, &[Some("12"), Some("x")]);
+    let mut key = Vec::new();
     let released = r#"{"key":{"k":"number"},"digested":{"a":"text","k":"number"}}"#;
     let mut codec = RowCodec::new(&view, &serde_json::from_str(released).unwrap(), 1);
     codec.key(&chunk, 0, &mut key);
-    let (version, mut builder) = (codec.version(&chunk, 0), RunBuilder::default());
+    let version = codec.version(&chunk, 0);
+    let mut builder = RunBuilder::default();
     builder.push(&key, version);
     let page = builder.finish(1).take().remove(0);
     assert_eq!(
@@ -158,7 +161,8 @@ fn a_page_has_a_stable_encoding_and_detects_damage() {
         "256622d3294d7345040102313207002d647343112429e5"
     );
 
-    let (mut reader, mut read) = (PageReader::new(page.clone(), 1).unwrap(), Vec::new());
+    let mut reader = PageReader::new(page.clone(), 1).unwrap();
+    let mut read = Vec::new();
     assert_eq!(reader.next(&mut read), Ok(Some(version)));
     assert_eq!(reader.next(&mut read), Ok(None));
     assert_eq!(read, key);

@@ -31,7 +31,8 @@ fn chunk(changes: &[Change]) -> Chunk {
     let decoder = Decoder::new(&view, Envelope::Diff, &names).unwrap();
     let mut chunk = Chunk::new(0, view.columns.iter().map(|c| &c.ty));
     for (time, diff, k, v) in changes {
-        let (time, diff) = (time.to_string(), diff.to_string());
+        let time = time.to_string();
+        let diff = diff.to_string();
         let fields = [Some(time.as_str()), Some("f"), Some(diff.as_str()), *k, *v];
         let fields = fields.map(|field| field.map(str::as_bytes));
         decoder.decode(&fields[..], &mut chunk).unwrap();
@@ -53,7 +54,8 @@ fn summary(chunk: &Chunk) -> Vec<Json> {
         |value: &Json| serde_json::from_str::<Json>(value.as_str().unwrap_or("null")).unwrap();
     let summarize = |change: Json| {
         let row = &change["row"];
-        let (before, changed) = (parsed(&row["mz_before"]), parsed(&row["mz_changed"]));
+        let before = parsed(&row["mz_before"]);
+        let changed = parsed(&row["mz_changed"]);
         json!([
             change["ord"],
             change["n"],
@@ -70,7 +72,8 @@ fn summary(chunk: &Chunk) -> Vec<Json> {
 /// Pairs `changes` and returns their summary. Asserts that the result is the same for every segment
 /// size and memory limit.
 fn paired(key: &[usize], changes: &[Change]) -> Json {
-    let (all, mut results) = (chunk(changes), Vec::new());
+    let all = chunk(changes);
+    let mut results = Vec::new();
     for rows in 1..=changes.len() {
         for memory in [1, 200, 1 << 20] {
             let starts = (0..all.rows()).step_by(rows);
@@ -166,7 +169,8 @@ fn a_view_without_a_key_has_no_updates() {
 
 #[test]
 fn the_size_of_a_part_includes_the_previous_rows() {
-    let (large, keys) = ("x".repeat(1000), ["1", "2", "3", "4"]);
+    let large = "x".repeat(1000);
+    let keys = ["1", "2", "3", "4"];
     let segment = |diff, value| {
         let changes = keys.map(|key| (5, diff, Some(key), value));
         Segment::alone(Arc::new(chunk(&changes)))

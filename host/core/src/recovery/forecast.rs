@@ -74,7 +74,8 @@ impl<'a> Forecast<'a> {
     /// Determines what has happened to a view since the checkpoint `stored`. If the last change in
     /// `now` is a [`Change::Followed`], also updates that change to match the preferred recovery.
     pub(crate) fn classify(&self, stored: &Checkpoint, now: &mut Reconciled) -> Cause {
-        let (schema, annotations) = (&self.spec.settings.schema, stored.annotations());
+        let schema = &self.spec.settings.schema;
+        let annotations = stored.annotations();
         let then = stored.views.iter().find(|then| then.name == now.view.name);
         let mut cause = Cause::Nothing;
         if let (Some(then), Some(change)) = (then, now.changes.last_mut())
@@ -115,7 +116,8 @@ impl<'a> Forecast<'a> {
     fn effect_of_resync(&self, then: &ViewIdentity, now: &ViewIdentity) -> &'static str {
         let is_new = |(name, _): &(String, String)| then.columns.iter().all(|(old, _)| old != name);
         let has_new_column = now.columns.iter().any(is_new);
-        let (then, now) = (Layout::recorded(then), Layout::recorded(now));
+        let then = Layout::recorded(then);
+        let now = Layout::recorded(now);
         let needs_all_columns = self.spec.declares(Keyword::StoresState);
         if now.has_whole_rows() && has_new_column {
             // The ledger's rows are converted, with NULL in the new columns.
@@ -168,7 +170,8 @@ impl<'a> Forecast<'a> {
                 .flatten()
                 .filter(|(_, recovery, _)| *recovery == Recovery::Resume)
             {
-                (other.0, other.1) = (Cause::Rewound, self.decide(Cause::Rewound, from));
+                other.0 = Cause::Rewound;
+                other.1 = self.decide(Cause::Rewound, from);
             }
         }
         all
@@ -181,10 +184,8 @@ impl<'a> Forecast<'a> {
         let Some(from) = stored.frontier else {
             return Ok((cause, self.decide(Cause::Requested, 0), now.changes));
         };
-        let (envelope, is_paired) = (
-            self.config.envelope,
-            self.spec.declares(Keyword::PreviousRows),
-        );
+        let envelope = self.config.envelope;
+        let is_paired = self.spec.declares(Keyword::PreviousRows);
         if let Some(then) = stored.views.iter().find(|then| then.name == view.name)
             && self.ledger == LedgerState::Valid
             && !Layout::recorded(then).can_resync(&now.view, envelope, is_paired)

@@ -125,7 +125,8 @@ fn run(start: Start, steps: Vec<Step>) {
                 frontier = (time + 1 + by).max(frontier);
                 accept(&mut held, progress(frontier));
                 if time < frontier {
-                    (time, ordinal) = (frontier, 0);
+                    time = frontier;
+                    ordinal = 0;
                 }
             }
             Step::Take(max_bytes) => {

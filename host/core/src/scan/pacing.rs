@@ -134,7 +134,8 @@ impl Scan {
         let Some(mut pacing) = self.pacing.take() else {
             return;
         };
-        (pacing.opened, pacing.received) = (lower.unwrap_or_default(), 0);
+        pacing.opened = lower.unwrap_or_default();
+        pacing.received = 0;
         if let Some(lower) = lower
             && stays_readable
             && self.window.is_none()

@@ -51,7 +51,11 @@ impl Session {
         };
         let sends_events = self.spec.sends_events();
         let resyncs = self.decide(Cause::Rewound, frontier) == Recovery::Resync;
-        let latest = self.writer.ledger_latest().filter(|_| resyncs);
+        let latest = if resyncs {
+            self.writer.ledger_latest()
+        } else {
+            None
+        };
         for index in 0..self.config.views.len() {
             let name = self.writer.identities()[index].name.clone();
             self.writer.keep_identity(index, &name, &found.views);

@@ -160,7 +160,8 @@ impl SessionError {
             }
             Self::QuotaUsedUp { last, wait } => {
                 let minutes = wait.as_secs().div_ceil(60);
-                let (hours, minutes) = (minutes / 60, minutes % 60);
+                let hours = minutes / 60;
+let minutes = minutes % 60;
                 last.message()
                     .append(format!(
                         ". The next request is allowed in {hours} h {minutes} min, so this run ends"

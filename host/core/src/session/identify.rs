@@ -42,7 +42,8 @@ impl Session {
             self.must_reopen = true;
             return Ok(());
         }
-        let (views, previous) = (self.writer.views(), self.writer.identities().to_vec());
+        let views = self.writer.views();
+        let previous = self.writer.identities().to_vec();
         let objects = self.reader.objects().iter().zip(&previous).zip(configured);
         let current = objects.map(|((found, previous), configured)| {
             found.object.reconcile(
@@ -91,7 +92,8 @@ impl Session {
 
     /// Builds the views, and keeps the keys of the `earlier` ones.
     fn configured_views(&self, earlier: &[ViewIdentity]) -> Result<Vec<Reconciled>, CatalogError> {
-        let (earlier, views) = (EarlierKey::Recorded(earlier), self.inferred_views()?);
+        let earlier = EarlierKey::Recorded(earlier);
+        let views = self.inferred_views()?;
         Ok(self.with_identities(earlier.apply(self.reader.objects(), &self.config, &views)))
     }
 
@@ -167,7 +169,11 @@ impl Session {
         let component = &self.spec.settings.schema.settings.component;
         let is_exempt = recorded.is_none() && component.iter().any(|component| component.leased);
         let release = Origin::of(self.reader.objects()).release;
-        let release = release.filter(|_| self.writer.tracks_release() && !is_exempt);
+        let release = if self.writer.tracks_release() && !is_exempt {
+            release
+        } else {
+            None
+        };
         for view in &mut current {
             self.reader.forecast().classify(stored, view);
             let respells =
@@ -194,7 +200,11 @@ impl Session {
             annotations.removed.contains(&new.name) || admission.removed.iter().any(is_same)
         };
         let known = current.iter().map(|view| &view.identity).filter(is_known);
-        let known = known.filter(|_| self.spec.sends_events());
+        let known = if self.spec.sends_events() {
+            known
+        } else {
+            None
+        };
         let previous = Vec::from_iter(stored.views.iter().chain(known).cloned());
         self.apply(&previous, &current);
         for (index, current) in current.iter().enumerate() {

@@ -152,7 +152,8 @@ impl KeyWatch {
     ) -> Self {
         let mut subscription = Connection::new(connection);
         let names = view.key_names();
-        let (relation, read) = (object.relation(&names), object.with_key_column(&names));
+        let relation = object.relation(&names);
+        let read = object.with_key_column(&names);
         let statements = statements::subscribe_duplicated_texts(&relation, view, as_of);
         subscription.subscribe(statements, cx);
 
@@ -317,7 +318,8 @@ impl KeyWatch {
         let accepted = match row.get(CHANGE) {
             _ if is_progress(row) => self.duplicates.close(time),
             Some(diff @ (b"1" | b"-1")) => {
-                let (id, key) = (self.watched_key.id(row), self.watched_key.key(row));
+                let id = self.watched_key.id(row);
+                let key = self.watched_key.key(row);
                 self.duplicates.push(time, id, key, diff == b"1")
             }
             _ => return Err(self.invalid("mz_diff", "change of one row")),
@@ -377,7 +379,9 @@ impl KeyWatch {
         if is_progress(&row) {
             return Some(Output::Row(row, Role::Change));
         }
-        if let Some(puts) = self.puts.as_mut().filter(|_| next != time) {
+        if let Some(puts) = self.puts.as_mut()
+            && next != time
+        {
             *puts = HashSet::new();
         }
         self.duplicates.advance(next);
@@ -414,7 +418,8 @@ impl KeyWatch {
     }
 
     fn invalid(&self, column: &str, ty: &str) -> SessionError {
-        let (column, ty) = (column.into(), ty.into());
+        let column = column.into();
+        let ty = ty.into();
         SessionError::Stream {
             object: self.object.name(),
             error: DecodeError::BadValue { column, ty }.into(),

@@ -143,7 +143,8 @@ impl Session {
         for (view, object) in config.views.iter_mut().zip(&spec.settings.objects) {
             view.object = object.label().into();
         }
-        let (spec, config) = (Arc::new(spec), Arc::new(config));
+        let spec = Arc::new(spec);
+        let config = Arc::new(config);
         let mut writer = Writer::new(seed, spec.clone(), config.clone());
         writer.is_once = context.is_once;
         Self {
@@ -211,7 +212,7 @@ impl Session {
             self.writer.timeout(),
             commit,
             maintenance,
-            self.ends_by.filter(|_| !self.stopped),
+            if self.stopped { None } else { self.ends_by },
         ]
         .into_iter()
         .flatten()
@@ -264,8 +265,10 @@ impl Session {
         if self.stopped {
             return;
         }
-        let (committed, cx) = (self.writer.committed(), &mut self.cx);
-        let (mut read, mut written) = (reader::Outcome::Nothing, writer::Outcome::Nothing);
+        let committed = self.writer.committed();
+        let cx = &mut self.cx;
+        let mut read = reader::Outcome::Nothing;
+        let mut written = writer::Outcome::Nothing;
         match event {
             Event::Source { connection, event } => {
                 read = self.reader.handle(connection, event, committed, cx);
@@ -459,7 +462,11 @@ impl Session {
         // Resume after the last batch that was handed to the writer, even if that batch is not
         // committed yet. The writer keeps the batch until it commits.
         let forgets = planted::is(Planted::HandedOverForgotten);
-        let lower = self.reader.backlog.lower.filter(|_| !forgets);
+        let lower = if forgets {
+            None
+        } else {
+            self.reader.backlog.lower
+        };
         let from = lower.max(self.writer.committed());
         if !from.map_or(Ok(true), |from| self.has_reached(from, None))? {
             return Ok(());

@@ -63,7 +63,11 @@ impl Session {
             && !self.reader.backlog.has_snapshot()
             && self.memory_bytes() == 0
             && self.spilled_bytes() == 0;
-        self.reader.closed().filter(|_| is_delivered)
+        if is_delivered {
+            self.reader.closed()
+        } else {
+            None
+        }
     }
 
     /// Handles the grant of a connection's latest `Command::Reserve`.

@@ -213,7 +213,10 @@ impl Reader {
     pub(super) fn outage_limit(&self) -> Duration {
         let applies =
             self.lookups.is_holding && self.spec.retries_while_held() && !self.context.is_once;
-        self.spec.hold_limit.filter(|_| applies).unwrap_or_default()
+        match self.spec.hold_limit {
+            Some(limit) if applies => limit,
+            _ => Duration::ZERO,
+        }
     }
 
     pub(super) fn timeout(&self) -> Option<Now> {
@@ -331,7 +334,10 @@ impl Reader {
         max_bytes: usize,
         cx: &mut Context,
     ) -> Option<(Taken, Frontier, Reload)> {
-        self.closed().filter(|_| !self.is_load_outdated())?;
+        self.closed()?;
+        if self.is_load_outdated() {
+            return None;
+        }
         let mut taken = cut::take(&mut self.backlog.held, self.backlog.lower, max_bytes)?;
         let mut reload = Reload {
             is_rebuild: std::mem::take(&mut self.rebuild.is_reading),
@@ -364,7 +370,8 @@ impl Reader {
     pub(super) fn release(&mut self, segments: &[Segment], cx: &mut Context) {
         if segments.iter().any(|segment| segment.id == STREAMED) {
             if !self.is_load_lost() {
-                (self.loads.failures, self.loads.was_refused) = (0, false);
+                self.loads.failures = 0;
+                self.loads.was_refused = false;
             }
             self.loads.is_writing = false;
             self.end_load(cx);

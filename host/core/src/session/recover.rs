@@ -59,7 +59,8 @@ impl Session {
         if skips {
             self.writer.record_skipped_puts();
         }
-        let (config, cx) = (&self.config, &mut self.cx);
+        let config = &self.config;
+        let cx = &mut self.cx;
         // Skipping lost history invalidates the ledger only under the diff envelope. The upsert
         // envelope's row digests still describe what was delivered. The diff envelope's row counts
         // become wrong: later changes retract rows that were never added, and the changes in flight

@@ -160,7 +160,8 @@ impl Session {
         }
         self.writer.begin_write(self.cx.now);
         let extension = self.next_extension();
-        let (config, cx) = (&self.config, &mut self.cx);
+        let config = &self.config;
+        let cx = &mut self.cx;
         let has_effects = (self.reader.backlog.has_closed_rows()
             || self.reader.backlog.has_snapshot())
             && !self.reader.is_rebuilding();

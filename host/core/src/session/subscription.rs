@@ -157,7 +157,8 @@ impl ViewReader {
         event: SourceEvent,
     ) -> Result<Option<ProgressRow>, SessionError> {
         self.cx.now = now;
-        let (connection, cx) = (&mut self.connection, &mut self.cx);
+        let connection = &mut self.connection;
+        let cx = &mut self.cx;
         let step = connection.handle(event, None, cx);
         match self.scan.handle(step, self.columns, connection, cx) {
             Ok(Step::NextPiece(progress)) => Ok(progress),

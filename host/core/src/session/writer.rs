@@ -310,7 +310,9 @@ impl Writer {
     /// Sets the views, and the identities that later checkpoints record for them. Returns whether
     /// the views differ from the previous ones, in which case the sink must be reopened.
     pub(super) fn identify(&mut self, current: Vec<Reconciled>) -> bool {
-        let entries = current.into_iter().map(|it| (it.view, it.identity));
+        let entries = current
+            .into_iter()
+            .map(|entry| (entry.view, entry.identity));
         let (views, identities): (Vec<_>, Vec<_>) = entries.unzip();
         let has_changed = *self.views != *views;
         self.views = views.into();

@@ -133,7 +133,8 @@ impl Ranges {
 
     pub(crate) fn slices(&self) -> impl Iterator<Item = Slice> {
         (0..self.spans.len()).flat_map(|at| {
-            let (modulus, range) = (self.parts(at), Some(at));
+            let modulus = self.parts(at);
+            let range = Some(at);
             (0..modulus).map(move |index| Slice {
                 index,
                 modulus,
@@ -179,7 +180,8 @@ impl Ranges {
 /// Removes the text of an error but keeps its code, because the server may quote range bounds.
 pub(crate) fn redact(error: &mut ServerError) {
     error.message = "a read by range failed (details omitted, because they can quote a key)".into();
-    (error.detail, error.hint) = (None, None);
+    error.detail = None;
+    error.hint = None;
 }
 
 /// Plans [`Ranges`]. Run [`Self::statement`], pass its rows to [`Self::push`], and repeat while
@@ -208,10 +210,10 @@ impl RangePlanner {
         slices: u64,
         as_of: Option<Timestamp>,
     ) -> Option<Self> {
-        let column = relation
-            .range_column
-            .clone()
-            .filter(|_| slices >= MIN_SLICES && rows / slices >= MIN_ROWS_PER_SLICE)?;
+        if slices < MIN_SLICES || rows / slices < MIN_ROWS_PER_SLICE {
+            return None;
+        }
+        let column = relation.range_column.clone()?;
         let step = (bytes / slices.saturating_mul(SAMPLES_PER_SLICE).min(MAX_SAMPLES)).max(1);
         Some(Self {
             relation: relation.sql.clone(),
@@ -236,7 +238,8 @@ impl RangePlanner {
         if let Some(at) = self.probes.last() {
             return statements::explain_pushdown(&self.relation, &self.ranges.predicate(*at));
         }
-        (self.ranges.spans, self.group) = (vec![Span::default()], Span::default());
+        self.ranges.spans = vec![Span::default()];
+        self.group = Span::default();
         self.sample.clone()
     }
 

@@ -58,7 +58,8 @@ pub fn has_real_target(config: &Config) -> bool {
 
 /// The views as the sink gets them.
 pub async fn views(deployment: &Deployment) -> Result<Vec<View>, SessionError> {
-    let (mut source, session) = (deployment.source(), deployment.session());
+    let mut source = deployment.source();
+    let session = deployment.session();
     let names = deployment.spec().object_names()?;
     Ok(look_up::views(&mut source, &names, &session).await?.1)
 }
@@ -168,7 +169,8 @@ async fn check_unused(
 
 /// Removes what the session wrote to a claimed target. Returns whether that was possible.
 pub async fn release(deployment: &Deployment, views: &[View]) -> Result<bool, Failure> {
-    let (mut source, mut sink) = (deployment.source(), deployment.sink()?);
+    let mut source = deployment.source();
+    let mut sink = deployment.sink()?;
     let operator = Operator {
         command: random_seed(),
         beyond: 1 << 32,

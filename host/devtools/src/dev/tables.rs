@@ -20,7 +20,8 @@ pub(super) async fn create(session: &Session, object: &str, table: &DeclaredTabl
             .query(&format!("CREATE SCHEMA {}", schema.join(".")))
             .await;
     }
-    let (mut columns, mut values) = (Vec::new(), Vec::new());
+    let mut columns = Vec::new();
+    let mut values = Vec::new();
     for column in &table.columns {
         let constraint = if column.nullable { "" } else { " NOT NULL" };
         columns.push(format!(

@@ -97,10 +97,8 @@ impl BatchReader {
     ) -> Result<Option<Order>, PullError> {
         let mut order = OrderBuilder::default();
         for placed in &self.parts {
-            let (rows, view) = (
-                placed.first..placed.first + placed.rows(),
-                placed.part.view(),
-            );
+            let rows = placed.first..placed.first + placed.rows();
+            let view = placed.part.view();
             // A streamed snapshot has only puts, and cannot be read in another order.
             if placed.part.is_streamed() {
                 order.push(rows, [rank(placed.first, view, Op::Put, 0)]);
@@ -127,10 +125,8 @@ impl BatchReader {
 
     /// Leaves only the rows that the sink must still get. Returns whether there were others.
     pub(crate) fn hide_settled(&mut self) -> bool {
-        let (hidden, parts) = (
-            self.prepare.settled().hide(),
-            std::mem::take(&mut self.parts),
-        );
+        let hidden = self.prepare.settled().hide();
+        let parts = std::mem::take(&mut self.parts);
         let whole = self.attempt.whole.get_or_insert(parts);
         self.attempt.total = self.attempt.unchanged + whole.iter().map(Placed::rows).sum::<u64>();
         for placed in whole {
@@ -216,7 +212,8 @@ impl BatchReader {
         let is_change = |placed: &&Placed| !self.snapshot_of.contains(&placed.part.view());
         let parts = Vec::from_iter(self.parts.iter().filter(is_change).cloned());
         let spill = self.prepare.spill.clone();
-        (parts.into_iter()).map_while(move |it| Some((it.origin, load(&it.part, &spill).ok()?)))
+        (parts.into_iter())
+            .map_while(move |placed| Some((placed.origin, load(&placed.part, &spill).ok()?)))
     }
 
     /// Returns the maximum number of rows in the sink's next pull.
@@ -228,7 +225,8 @@ impl BatchReader {
             return u64::MAX;
         }
         let last = std::mem::take(&mut self.attempt.last_pull);
-        let (mut size, traffic) = (self.prepare.piece_size(), self.prepare.traffic());
+        let mut size = self.prepare.piece_size();
+        let traffic = self.prepare.traffic();
         if self.prepare.settled().first_unsettled() < last.end {
             size.outrun();
         } else if !last.is_empty() {
@@ -265,7 +263,8 @@ impl BatchReader {
         &mut self,
         max_rows: u64,
     ) -> Result<(Range<u64>, Vec<Arc<Chunk>>), PullError> {
-        let (first, mut chunks) = (self.position, Vec::new());
+        let first = self.position;
+        let mut chunks = Vec::new();
         let mut room = (self.prepare.memory / 4).max(1);
         while room > 0 && self.position - first < max_rows {
             let max_bytes = room.min(CHUNK_BYTES);

@@ -34,7 +34,8 @@ impl Prepare {
         segments: &[Segment],
         snapshot_of: &[u32],
     ) -> Result<(Vec<Part>, Vec<Segment>), PullError> {
-        let (mut parts, mut counted) = (Vec::new(), Vec::new());
+        let mut parts = Vec::new();
+        let mut counted = Vec::new();
         for (view, index) in views.iter().zip(0..) {
             let of_view = segments.iter().filter(|segment| segment.view == index);
             let (streamed, held): (Vec<_>, Vec<_>) =

@@ -148,7 +148,8 @@ impl Prepare {
             .parts(&dead.views, &dead.segments, &[])
             .map_err(io::Error::other)?;
         let views = self.sink_views(&dead.views);
-        let (settled, mut positions) = (self.settled().positions_in(&segments), 0..);
+        let settled = self.settled().positions_in(&segments);
+        let mut positions = 0..;
         for part in &parts {
             let chunk = load(part, &self.spill).map_err(io::Error::other)?;
             let view = &views[chunk.view as usize];

@@ -31,7 +31,8 @@ async fn order(reads: &[(&BudgetShare, char, u32, bool)]) -> String {
 #[tokio::test(start_paused = true)]
 async fn tenants_get_equal_time_however_many_reads_they_queue() {
     let pools = BudgetPools::default();
-    let (slow, quick) = (pools.share(), pools.share());
+    let slow = pools.share();
+    let quick = pools.share();
     let mut reads = vec![(&slow, 's', 3, false); 3];
     reads.extend([(&quick, 'q', 1, false); 5]);
     assert_eq!(order(&reads).await, "sqqqsqqs");
@@ -40,7 +41,8 @@ async fn tenants_get_equal_time_however_many_reads_they_queue() {
 #[tokio::test(start_paused = true)]
 async fn a_started_snapshot_goes_before_its_tenants_reads_and_after_a_minute_before_all() {
     let pools = BudgetPools::default();
-    let (one, other) = (pools.share(), pools.share());
+    let one = pools.share();
+    let other = pools.share();
     let mut reads = vec![(&one, 'n', 1, false); 3];
     reads.extend([(&one, '1', 1, true), (&one, '2', 1, true)]);
     assert_eq!(order(&reads).await, "n12nn");

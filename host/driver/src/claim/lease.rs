@@ -110,7 +110,8 @@ impl Claim {
             }
         }
         loop {
-            let (checked_at, stored) = (Instant::now(), self.text.of(expected));
+            let checked_at = Instant::now();
+            let stored = self.text.of(expected);
             let prepared = boxed(|| store.prepare(stored.as_deref(), next)).await;
             if !self.is_repeatable(prepared, stored, expected)? {
                 let lease = self.lease(checked_at, expected);
@@ -159,10 +160,8 @@ impl Claim {
     ) -> Result<(), SinkError> {
         self.begin(rows.info().epoch, expected).await;
         let lease = self.check(store, expected).await?;
-        let (before, write) = (
-            self.traffic(),
-            boxed(|| sink.write(rows, None, next.to_owned())),
-        );
+        let before = self.traffic();
+        let write = boxed(|| sink.write(rows, None, next.to_owned()));
         let written = self.guard(write, store, expected, lease).await;
         let is_refused =
             |error| is_conflict(error) && self.traffic().has_one_mutation_since(&before);
@@ -263,9 +262,12 @@ impl Claim {
     /// waits for the lease to expire.
     pub(crate) async fn release(&mut self, store: &mut impl CheckpointStore) {
         let is_quiet = self.not_before <= Instant::now();
-        let Some(committed) = self.committed.take().filter(|_| is_quiet) else {
+        let Some(committed) = self.committed.take() else {
             return;
         };
+        if !is_quiet {
+            return;
+        }
         let Some(closed) = closed(&committed) else {
             return;
         };
@@ -306,7 +308,11 @@ impl Claim {
     /// Whether the writer of `checkpoint` is known to have ended. A leased sink still waits for the
     /// requests that it has left behind.
     fn has_died(&self, checkpoint: &str) -> bool {
-        let state = self.hooks.state.as_ref().filter(|_| !self.mode.is_leased());
+        let state = if self.mode.is_leased() {
+            None
+        } else {
+            self.hooks.state.as_ref()
+        };
         (state.zip(holder_of(checkpoint)))
             .is_some_and(|(state, holder)| blocking(|| state.has_ended(&holder)))
     }
@@ -346,9 +352,14 @@ impl Claim {
         expected: Option<&str>,
     ) -> Result<Lease, SinkError> {
         let checked_at = Instant::now();
-        let (is_due, extension) = (self.is_renewal_due(), self.extension);
+        let is_due = self.is_renewal_due();
+        let extension = self.extension;
         let extends = self.stored_extension(expected) < extension;
-        let own = expected.zip(self.epoch).filter(|_| is_due || extends);
+        let own = if is_due || extends {
+            expected.zip(self.epoch)
+        } else {
+            None
+        };
         let found = match own.and_then(|(text, epoch)| self.text.renewal(text, epoch, extension)) {
             Some(renewal) => {
                 let stored = self.text.of(expected);
@@ -376,7 +387,8 @@ impl Claim {
     fn lease(&mut self, checked_at: Instant, expected: Option<&str>) -> Lease {
         let earlier = std::mem::replace(&mut self.latency, checked_at.elapsed());
         // A single slow check may only mean that the process was frozen.
-        let (latency, margin) = (earlier.min(self.latency), self.terms.validity / 4);
+        let latency = earlier.min(self.latency);
+        let margin = self.terms.validity / 4;
         if !self.mode.is_leased() && latency > margin {
             let needed = Duration::from_secs((2 * latency).as_secs() + 1).min(MAX_EXTENSION);
             self.extension = self.extension.max(needed);
@@ -409,13 +421,15 @@ impl Claim {
         mut lease: Lease,
     ) -> Result<T, SinkError> {
         // The gate must stay closed until `call` is dropped, so it is declared first.
-        let (gate, is_leased) = (GateGuard(self.hooks.gate.clone()), self.mode.is_leased());
+        let gate = GateGuard(self.hooks.gate.clone());
+        let is_leased = self.mode.is_leased();
         let mut call = pin!(call);
         let expiry = watch::Sender::new(lease.expiry);
         gate.set(Some(lease.expiry));
         let checks = async {
             let pause = if is_leased { Duration::ZERO } else { MAX_PAUSE };
-            let (mut deadline, mut has_warned) = (lease.expiry + pause, is_leased);
+            let mut deadline = lease.expiry + pause;
+            let mut has_warned = is_leased;
             loop {
                 let check = async {
                     sleep_until(lease.next_check).await;

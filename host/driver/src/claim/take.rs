@@ -31,10 +31,13 @@ pub(crate) async fn take<S: Sink, E: From<CommandFailure> + From<SessionError>>(
     mut next: Checkpoint,
     mut replan: impl FnMut(&Writer<'_, S>, Option<&str>, u32) -> Result<Checkpoint, E>,
 ) -> Result<Checkpoint, E> {
-    let (started, mut attempt, mut losses) = (Instant::now(), 1, 0);
+    let started = Instant::now();
+    let mut attempt = 1;
+    let mut losses = 0;
     loop {
         writer.annotate(&mut next);
-        let (text, expected) = (encode(&next)?, stored.as_deref());
+        let text = encode(&next)?;
+        let expected = stored.as_deref();
         let nothing = Rows::none(BatchInfo::nothing(&next));
         match nothing.write(writer, expected, &text).await {
             Err(WriteError::Sink(SinkError::Conflict(Some(found))))

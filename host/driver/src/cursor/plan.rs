@@ -70,7 +70,11 @@ impl<'a> ReadPlan<'a> {
     pub(crate) fn with_config(self, view: &View, config: &SessionConfig) -> Self {
         Self {
             relation: Relation::new(&self.found.object, view, config),
-            ranges: self.ranges.filter(|_| config.envelope == self.envelope),
+            ranges: if config.envelope == self.envelope {
+                self.ranges
+            } else {
+                None
+            },
             envelope: config.envelope,
             ..self
         }
@@ -193,7 +197,8 @@ pub async fn plan_ranges<S: Source>(
         return Ok(None);
     };
     loop {
-        let (sql, mut is_valid) = (planner.statement(), true);
+        let sql = planner.statement();
+        let mut is_valid = true;
         select(source, &sql, |block: &S::Block| {
             is_valid &= block.rows().all(|row| planner.push(&row).is_some());
         })

@@ -57,7 +57,8 @@ async fn a_snapshot_waits_for_the_budget_of_the_workers_and_then_occupies_it() {
         memory_bytes: 0,
         spill_bytes: 0,
     });
-    let (share, budget) = (BudgetShare::default(), MemoryBudget::default());
+    let share = BudgetShare::default();
+    let budget = MemoryBudget::default();
     let cost = || SnapshotCost {
         share: share.clone(),
         environment: "e".into(),

@@ -29,7 +29,8 @@ fn read_lines(
     mut offset: u64,
     mut visit: impl FnMut(&[u8]) -> io::Result<()>,
 ) -> io::Result<u64> {
-    let (mut reader, mut line) = (BufReader::new(file), Vec::new());
+    let mut reader = BufReader::new(file);
+    let mut line = Vec::new();
     reader.seek(SeekFrom::Start(offset))?;
     while reader.read_until(b'\n', &mut line)? > 0 && line.ends_with(b"\n") {
         visit(&line)?;
@@ -139,7 +140,8 @@ impl Appender {
 
     fn compact(&self) -> io::Result<()> {
         file::replace(&self.path.canonicalize()?, &self.file, |new| {
-            let (mut new, mut kept) = (BufWriter::new(new), Index::default());
+            let mut new = BufWriter::new(new);
+            let mut kept = Index::default();
             read_lines(&self.file, 0, |line| match index::parse(line) {
                 Some(entry) if self.index.is_superseded(&entry) || !kept.add(&entry) => Ok(()),
                 _ => new.write_all(line),

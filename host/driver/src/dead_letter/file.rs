@@ -204,7 +204,8 @@ impl LetterFile {
         file.read_to_end(&mut text)
             .map_err(io_error(path, "read"))?;
         // Decode lossily, so that the parser reports a damaged line by its number.
-        let (letters, path) = (Letters::parse(&String::from_utf8_lossy(&text)), path.into());
+        let letters = Letters::parse(&String::from_utf8_lossy(&text));
+        let path = path.into();
         match letters {
             Ok(letters) => Ok(Self {
                 path,

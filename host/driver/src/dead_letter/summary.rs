@@ -44,7 +44,8 @@ impl RejectionLog {
     pub fn stored(&self, refused: &Refused<'_>) -> io::Result<()> {
         let mut window = lock(&self.window);
         if window.start.is_none_or(|start| start.elapsed() >= WINDOW) {
-            (window.start, window.lines) = (Some(Instant::now()), 0);
+            window.start = Some(Instant::now());
+            window.lines = 0;
         }
         if window.lines == MAX_LINES {
             window.unlogged += 1;

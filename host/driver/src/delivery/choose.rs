@@ -23,7 +23,8 @@ impl<S: Sink> Delivery<'_, S> {
     /// Records the write in the ledger, and returns its rows. For a resync, those are the rows that
     /// differ from the ledger. Drops the ledger from this delivery if it cannot record the write.
     pub(super) async fn choose(&mut self, pass: Pass) -> Result<BatchReader, Error> {
-        let (write, prepare) = (self.write, self.prepare);
+        let write = self.write;
+        let prepare = self.prepare;
         let resync_of = match (self.origin, self.ledger.as_deref_mut()) {
             (
                 RowOrigin::Batch {
@@ -82,10 +83,12 @@ impl<S: Sink> Delivery<'_, S> {
     }
 
     async fn record_command(&mut self) -> Result<(), Error> {
-        let (write, mode) = (self.write, self.prepare.mode);
+        let write = self.write;
+        let mode = self.prepare.mode;
         let tag = write.expected.as_deref().and_then(ledger::tag);
         let has_rows = write.info.rows > 0;
-        let Some(tag) = tag.filter(|_| has_rows) else {
+        let tag = if has_rows { tag } else { None };
+        let Some(tag) = tag else {
             let is_refused = self.ledger.take().is_some() && has_rows && mode.shares_target();
             return if is_refused {
                 Err(Error::Outdated(NO_LEDGER))
@@ -159,7 +162,9 @@ impl<S: Sink> Delivery<'_, S> {
         rows: &mut BatchReader,
         mut candidates: RangeSet<u64>,
     ) -> Result<Verdicts, Error> {
-        let (write, mode, mut verdicts) = (self.write, self.prepare.mode, Verdicts::default());
+        let write = self.write;
+        let mode = self.prepare.mode;
+        let mut verdicts = Verdicts::default();
         let checks_deletes = self.deletes_only_own_keys(rows);
         let is_second = self.prepare.settled().pass == Pass::Second;
         let is_repeated_delete = |op| is_second && op == Op::Delete;
@@ -239,7 +244,8 @@ impl<S: Sink> Delivery<'_, S> {
     }
 
     fn sort(&self, rows: &BatchReader, verdicts: &mut Verdicts) -> Result<Option<Order>, Error> {
-        let (mode, snapshot_of) = (self.prepare.mode, &self.write.info.snapshot_of);
+        let mode = self.prepare.mode;
+        let snapshot_of = &self.write.info.snapshot_of;
         let is_netted = rows.is_netted || matches!(self.origin, RowOrigin::Command { .. });
         let place_of = verdicts.places();
         let sorted = rows.sort(|position, view, op, time| {

@@ -53,7 +53,8 @@ impl Rows {
 impl<S: Sink> Delivery<'_, S> {
     /// Sends all rows of `batch`, and leaves the checkpoint as it is.
     pub(super) async fn send_pieces(&mut self, batch: &mut BatchReader) -> Result<(), Error> {
-        let (prepare, views) = (self.prepare, &self.write.views);
+        let prepare = self.prepare;
+        let views = &self.write.views;
         self.clear(batch).await?;
         if let Some(ledger) = self.piece_ledger() {
             ledger.begin_load();
@@ -83,10 +84,12 @@ impl<S: Sink> Delivery<'_, S> {
             sent = self.send_rows(batch, u64::MAX).await;
         }
         let has_sent_all = sent.is_ok();
-        if let Some(ledger) = self.piece_ledger().filter(|_| sent.is_err()) {
+        if let Some(ledger) = self.piece_ledger()
+            && sent.is_err()
+        {
             ledger.record_allowance(prepare);
         }
-        if let Some(code) = temporary_failure(&sent).filter(|_| has_sent_required) {
+        if has_sent_required && let Some(code) = temporary_failure(&sent) {
             tracing::info!(
                 sink_id = self.sink_id,
                 code,
@@ -109,7 +112,8 @@ impl<S: Sink> Delivery<'_, S> {
     /// Empties the target for the batch's snapshots, unless they spare the rows of other writers or
     /// continue an interrupted load.
     async fn clear(&mut self, batch: &BatchReader) -> Result<(), Error> {
-        let (prepare, views) = (self.prepare, &self.write.views);
+        let prepare = self.prepare;
+        let views = &self.write.views;
         let ledger = self.ledger.as_deref();
         let is_continued = ledger.is_some_and(Ledger::continues_load);
         let is_rewritten = ledger.is_some_and(Ledger::rewrites_load);
@@ -136,8 +140,12 @@ impl<S: Sink> Delivery<'_, S> {
 
     /// Turns the deletes that may hit another writer's records into dead letters.
     async fn report_unproved(&mut self, batch: &BatchReader) -> Result<(), Error> {
-        let (views, chunks) = (&self.write.views, self.prepare.settled().unproved.clone());
-        let Some(ledger) = self.piece_ledger().filter(|_| !chunks.is_empty()) else {
+        let views = &self.write.views;
+        let chunks = self.prepare.settled().unproved.clone();
+        if chunks.is_empty() {
+            return Ok(());
+        }
+        let Some(ledger) = self.piece_ledger() else {
             return Ok(());
         };
         let rejection = Rejection {
@@ -148,8 +156,10 @@ impl<S: Sink> Delivery<'_, S> {
                     .into(),
             server_message: None,
         };
-        for chunk in chunks.iter().filter(|_| !ledger.never_deletes) {
-            batch.keep_letter(chunk, 0, &rejection).map_err(not_kept)?;
+        if !ledger.never_deletes {
+            for chunk in chunks.iter() {
+                batch.keep_letter(chunk, 0, &rejection).map_err(not_kept)?;
+            }
         }
         let marks = ledger
             .mark(views, &chunks, LateDeletes::new(), batch.progress())
@@ -161,7 +171,8 @@ impl<S: Sink> Delivery<'_, S> {
 
     /// Sends the rows before the position `end` of the whole batch, and then retries the refused ones.
     async fn send_rows(&mut self, batch: &mut BatchReader, end: u64) -> Result<(), Error> {
-        let (prepare, is_retry) = (self.prepare, end == u64::MAX);
+        let prepare = self.prepare;
+        let is_retry = end == u64::MAX;
         let deletes = batch.visible_before(prepare.settled().leading_deletes);
         let first_late = batch.visible_before(batch.whole_rows() - prepare.settled().late);
         let end = batch.visible_before(end);
@@ -255,7 +266,8 @@ impl<S: Sink> Delivery<'_, S> {
         let first_optional = batch.whole_rows() - self.prepare.settled().optional;
         let mut failure = None;
         for retry in retries {
-            let (position, row) = (retry.position, retry.row);
+            let position = retry.position;
+            let row = retry.row;
             match retry.refusal {
                 _ if position >= first_optional => {}
                 Refusal::Rejected(rejection) => {
@@ -282,7 +294,8 @@ impl<S: Sink> Delivery<'_, S> {
     /// Marks, sends and confirms some `rows` of `batch`. Returns false if one of several has met a
     /// conflict, so that they must be sent again in smaller pieces.
     async fn send_piece(&mut self, batch: &BatchReader, rows: Rows) -> Result<bool, Error> {
-        let (prepare, views) = (self.prepare, &self.write.views);
+        let prepare = self.prepare;
+        let views = &self.write.views;
         let origin = self.cause();
         let mut marks = None;
         let mut late_deletes = rows.retried_deletes();
@@ -374,7 +387,8 @@ impl<S: Sink> Delivery<'_, S> {
         all_delivered: bool,
         refusal_of: impl Fn(u64) -> Option<Option<Refusal>>,
     ) {
-        let (prepare, views) = (self.prepare, &self.write.views);
+        let prepare = self.prepare;
+        let views = &self.write.views;
         let letters = prepare.open_letters.as_ref();
         let letters = letters.filter(|letters| !letters.is_empty());
         let mut settled = prepare.settled();
@@ -395,7 +409,7 @@ impl<S: Sink> Delivery<'_, S> {
             let refusal = refusal_of(index);
             let is_owed = matches!(refusal, Some(Some(Refusal::Failed(_))));
             let has_changed = is_owed || (queued.is_some() && refusal.is_none());
-            if let Some(ledger) = self.piece_ledger().filter(|_| has_changed) {
+            if has_changed && let Some(ledger) = self.piece_ledger() {
                 ledger.set_conflict(view, &select(chunk, row..row + 1), is_owed);
             }
             match refusal {
@@ -436,7 +450,8 @@ impl<S: Sink> Delivery<'_, S> {
     }
 
     async fn call(&mut self, piece: BatchReader) -> Result<(), SinkError> {
-        let (expected, next) = (self.write.expected.clone(), self.write.next.clone());
+        let expected = self.write.expected.clone();
+        let next = self.write.next.clone();
         self.sink.write(Box::new(piece), expected, next).await
     }
 }

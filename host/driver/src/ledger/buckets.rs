@@ -18,7 +18,8 @@ impl Ledger {
     /// why the ledger cannot be compared with Materialize by checksum.
     pub(crate) async fn sums(&mut self, request: &SumRequest) -> Result<BucketSums, Error> {
         self.log.peek().await?;
-        let (view, seed) = (&request.view, self.log.manifest.seed);
+        let view = &request.view;
+        let seed = self.log.manifest.seed;
         let layout = Layout::of(view, self.envelope);
         let runs = match self.log.manifest.tables.get(&view.name) {
             Some(table) if table.layouts().eq([&layout]) => table.runs.clone(),
@@ -35,9 +36,11 @@ impl Ledger {
         };
         let mut codec = BucketCodec::new(view, &layout, seed, request.buckets);
         let mut sums = BucketSums::new(layout.salt(seed), request.buckets);
-        let respeller = layout
-            .respeller(view)
-            .filter(|_| self.compares_keys_by_meaning());
+        let respeller = if self.compares_keys_by_meaning() {
+            layout.respeller(view)
+        } else {
+            None
+        };
         let mut scan = Scan::open(&mut self.log, &runs, None).await?;
         while scan.advance(&mut self.log).await? {
             // Fail if the key is stored in an old text form. An upgraded Materialize may print the

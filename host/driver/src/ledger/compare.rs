@@ -69,7 +69,9 @@ impl ViewRows<'_> {
 
     /// Stages a ledger entry for each row of the view, and returns the sorted runs.
     pub(super) async fn record(&mut self) -> Result<Vec<Run>, Error> {
-        let (mut codec, mut sorter, mut key) = (self.codec(), self.sorter(), Vec::new());
+        let mut codec = self.codec();
+        let mut sorter = self.sorter();
+        let mut key = Vec::new();
         self.reader.seek_view(self.index);
         while let Some(chunk) = self.next().await? {
             for row in 0..chunk.rows() {
@@ -121,8 +123,11 @@ impl ViewRows<'_> {
             delivered_as = codecs.map(RowCodec::with_null_in_added_columns).collect();
         }
         let mut all = (!table.layouts().eq([&self.layout])).then(|| self.sorter());
-        let (mut codec, mut marks) = (self.codec(), self.sorter());
-        let (mut open, mut key, mut ordinal) = (self.empty_chunk(), Vec::new(), 0_u32);
+        let mut codec = self.codec();
+        let mut marks = self.sorter();
+        let mut open = self.empty_chunk();
+        let mut key = Vec::new();
+        let mut ordinal = 0_u32;
         // An event sink's entries go on showing which row of a duplicated key the receiver has.
         let mut duplicated = HashSet::new();
         if letters.is_some() && all.is_none() {
@@ -307,7 +312,8 @@ impl ViewRows<'_> {
         marks.flush(self.log).await?;
         let mut marked = Scan::open(self.log, &marks.runs, None).await?;
         let mut scan = Scan::open(self.log, &table.runs, None).await?;
-        let (codec, mut open) = (self.codec(), self.empty_chunk());
+        let codec = self.codec();
+        let mut open = self.empty_chunk();
         while scan.advance(self.log).await? {
             let state = scan.state().unwrap_or(State::Deleted);
             let is_missing = state != State::Deleted && !is_kept(&scan.key, state);
@@ -338,13 +344,16 @@ impl ViewRows<'_> {
         spool: &mut Spool,
     ) -> Result<Vec<Run>, Error> {
         let mut runs = [table.runs.clone(), self.record().await?].concat();
-        let (mut marks, mut by_time) = (self.sorter(), self.sorter());
+        let mut marks = self.sorter();
+        let mut by_time = self.sorter();
         marks.runs = self.collapse_duplicates(&runs, committed).await?;
         runs.extend(marks.runs.iter().cloned());
         let mut scan = Scan::open(self.log, &runs, Some(committed)).await?;
-        let (mut next_ordinal, mut positioned) = (0_u32, Vec::new());
+        let mut next_ordinal = 0_u32;
+        let mut positioned = Vec::new();
         while scan.advance(self.log).await? {
-            let (mut missing, mut changes) = (0_i64, Vec::new());
+            let mut missing = 0_i64;
+            let mut changes = Vec::new();
             for version in &scan.versions {
                 let State::Counted { diff, ordinal } = version.state else {
                     continue;
@@ -355,7 +364,8 @@ impl ViewRows<'_> {
                 }
             }
             if missing != 0 {
-                let (diff, ordinal) = (missing, next_ordinal);
+                let diff = missing;
+                let ordinal = next_ordinal;
                 let version = Version::new(time, State::Counted { diff, ordinal });
                 next_ordinal = next_ordinal.saturating_add(1);
                 marks.push(self.log, &scan.key, version).await?;
@@ -372,7 +382,8 @@ impl ViewRows<'_> {
 
         let runs = by_time.finish(self.log).await?;
         let mut scan = Scan::open(self.log, &runs, None).await?;
-        let (codec, mut open) = (self.codec(), self.empty_chunk());
+        let codec = self.codec();
+        let mut open = self.empty_chunk();
         while scan.advance(self.log).await? {
             for version in &scan.versions {
                 if let State::Counted { diff, ordinal } = version.state {

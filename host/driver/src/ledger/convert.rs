@@ -40,7 +40,9 @@ impl ViewRows<'_> {
         dropped: Range<Timestamp>,
         convert: impl Fn(&[u8], &mut Vec<u8>) -> Result<(), Corrupt>,
     ) -> Result<Vec<Run>, Error> {
-        let (mut sorter, mut key, mut next_ordinal) = (self.sorter(), Vec::new(), 0_u32);
+        let mut sorter = self.sorter();
+        let mut key = Vec::new();
+        let mut next_ordinal = 0_u32;
         let mut scan = Scan::open(self.log, &table.runs, Some(committed)).await?;
         while scan.advance(self.log).await? {
             key.clear();
@@ -93,7 +95,9 @@ impl ViewRows<'_> {
         let mut present = Scan::open(self.log, &present, None).await?;
         let mut scan = Scan::open(self.log, &candidates, None).await?;
         let key_codec = RowCodec::new(self.view, &identity, self.log.manifest.seed);
-        let (codec, mut open, mut previous) = (self.codec(), self.empty_chunk(), Vec::new());
+        let codec = self.codec();
+        let mut open = self.empty_chunk();
+        let mut previous = Vec::new();
         while scan.advance(self.log).await? {
             let Some(State::Counted { diff, ordinal: len }) = scan.state() else {
                 continue;
@@ -106,7 +110,8 @@ impl ViewRows<'_> {
             if present.seek(self.log, key).await? {
                 continue;
             }
-            let (row, whole_rows) = (&rest[RANK_BYTES..], self.layout.has_whole_rows());
+            let row = &rest[RANK_BYTES..];
+            let whole_rows = self.layout.has_whole_rows();
             let change = (time, ordinal, if whole_rows { -diff } else { -1 });
             // If an operator has accepted a narrower column type, the old row may no longer fit. In
             // that case, send only its key.
@@ -144,7 +149,8 @@ impl ViewRows<'_> {
         dead_letters: &[Entry],
         identity: &Layout,
     ) -> Result<Vec<Run>, Error> {
-        let (mut sorter, view) = (self.sorter(), self.view);
+        let mut sorter = self.sorter();
+        let view = self.view;
         let codec = RowCodec::new(view, identity, self.log.manifest.seed);
         let is_delete = |letter: &&Entry| letter.change.op == "delete";
         for entry in dead_letters.iter().filter(is_delete) {
@@ -163,7 +169,8 @@ impl ViewRows<'_> {
 
     /// Stages the entries of `runs` reduced to their key columns, which `identity` describes.
     async fn keys_of(&mut self, runs: &[Run], identity: &Layout) -> Result<Vec<Run>, Error> {
-        let (mut sorter, mut key) = (self.sorter(), Vec::new());
+        let mut sorter = self.sorter();
+        let mut key = Vec::new();
         let mut scan = Scan::open(self.log, runs, None).await?;
         while scan.advance(self.log).await? {
             key.clear();
@@ -183,7 +190,8 @@ impl ViewRows<'_> {
         committed: Option<Frontier>,
         identity: &Layout,
     ) -> Result<Vec<Run>, Error> {
-        let (mut sorter, mut ranked) = (self.sorter(), Vec::new());
+        let mut sorter = self.sorter();
+        let mut ranked = Vec::new();
         let mut scan = Scan::open(self.log, &old.runs, committed).await?;
         while scan.advance(self.log).await? {
             let Some(presence) = last_presence(&scan.versions) else {
@@ -191,7 +199,8 @@ impl ViewRows<'_> {
             };
             ranked.clear();
             old.layout.convert(&scan.key, identity, &mut ranked)?;
-            let (diff, ordinal) = (presence.count, ranked.len() as u32);
+            let diff = presence.count;
+            let ordinal = ranked.len() as u32;
             ranked.push(u8::from(presence.is_retracted));
             ranked.extend((!presence.time).to_be_bytes());
             old.layout.convert(&scan.key, &self.layout, &mut ranked)?;

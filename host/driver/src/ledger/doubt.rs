@@ -92,30 +92,34 @@ impl Ledger {
     }
 
     async fn last_changes(&mut self, write: &Write) -> Result<Vec<Replayed>, Error> {
-        let (mut replayed, mut positions) = (Vec::new(), 0..);
+        let mut replayed = Vec::new();
+        let mut positions = 0..;
         // The merge that confirms them would also confirm the marks of an unfinished batch.
         let can_confirm = self.mode.sends_events() && self.log.manifest.tags.len() == 1;
         let chunks = write.segments.iter().flat_map(|segment| &segment.chunk);
-        for chunk in chunks.filter(|_| can_confirm) {
-            let view = &write.views[chunk.view as usize];
-            let layout = Layout::of(view, self.envelope);
-            let has_layout = self.table(view).is_some_and(|table| table.layout == layout);
-            let rows = Vec::from_iter((0..chunk.rows()).map(|row| (&**chunk, row)));
-            let records = self.records(view, &rows).await?.into_iter();
-            let mut codec = self.codec(view);
-            for ((row, (version, record)), position) in records.enumerate().zip(&mut positions) {
-                // A key's current row is dated at the committed frontier, which is after its doubt.
-                let doubt = record.entries.doubt().filter(|time| *time <= version.time);
-                if has_layout && let Some(doubt) = doubt {
-                    let mut key = Vec::new();
-                    codec.key(chunk, row, &mut key);
-                    replayed.push(Replayed {
-                        view: view.name.clone(),
-                        key,
-                        time: version.time,
-                        version: Version::new(doubt, version.state),
-                        position,
-                    });
+        if can_confirm {
+            for chunk in chunks {
+                let view = &write.views[chunk.view as usize];
+                let layout = Layout::of(view, self.envelope);
+                let has_layout = self.table(view).is_some_and(|table| table.layout == layout);
+                let rows = Vec::from_iter((0..chunk.rows()).map(|row| (&**chunk, row)));
+                let records = self.records(view, &rows).await?.into_iter();
+                let mut codec = self.codec(view);
+                for ((row, (version, record)), position) in records.enumerate().zip(&mut positions)
+                {
+                    // A key's current row is dated at the committed frontier, which is after its doubt.
+                    let doubt = record.entries.doubt().filter(|time| *time <= version.time);
+                    if has_layout && let Some(doubt) = doubt {
+                        let mut key = Vec::new();
+                        codec.key(chunk, row, &mut key);
+                        replayed.push(Replayed {
+                            view: view.name.clone(),
+                            key,
+                            time: version.time,
+                            version: Version::new(doubt, version.state),
+                            position,
+                        });
+                    }
                 }
             }
         }
@@ -169,7 +173,8 @@ impl Ledger {
 
     async fn record_doubts(&mut self, write: &Write) -> Result<(), Error> {
         let version = Version::new(self.log.manifest.latest, State::Rejected);
-        let (mut tables, mut key) = (self.log.manifest.tables.clone(), Vec::new());
+        let mut tables = self.log.manifest.tables.clone();
+        let mut key = Vec::new();
         for (view, index) in write.views.iter().zip(0..) {
             let layout = Layout::of(view, self.envelope);
             // Skip events from before the view's key changed, because they match no row of this

@@ -55,10 +55,12 @@ impl ViewRows<'_> {
             return Ok(Vec::new());
         };
         let identity = Layout::identifying(self.view);
-        let (mut by_key, mut ranked) = (self.sorter(), Vec::new());
+        let mut by_key = self.sorter();
+        let mut ranked = Vec::new();
         let mut scan = Scan::open(self.log, runs, Some(committed)).await?;
         while scan.advance(self.log).await? {
-            let (mut delivered, mut is_current) = (0_i64, false);
+            let mut delivered = 0_i64;
+            let mut is_current = false;
             for version in &scan.versions {
                 match version.state {
                     _ if version.time == time => is_current = true,
@@ -73,7 +75,8 @@ impl ViewRows<'_> {
             self.layout.convert(&scan.key, &identity, &mut ranked)?;
             // Store the key's length in the `ordinal` field, so that the sort key can be split
             // again.
-            let (diff, ordinal) = (delivered, ranked.len() as u32);
+            let diff = delivered;
+            let ordinal = ranked.len() as u32;
             ranked.extend([u8::from(delivered < 0), u8::from(is_current)]);
             ranked.extend(&scan.key);
             let version = Version::new(0, State::Counted { diff, ordinal });
@@ -82,7 +85,8 @@ impl ViewRows<'_> {
 
         let by_key = by_key.finish(self.log).await?;
         let mut scan = Scan::open(self.log, &by_key, None).await?;
-        let (mut corrections, mut previous) = (self.sorter(), Vec::new());
+        let mut corrections = self.sorter();
+        let mut previous = Vec::new();
         while scan.advance(self.log).await? {
             let Some(State::Counted { diff, ordinal }) = scan.state() else {
                 continue;

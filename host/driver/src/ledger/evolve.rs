@@ -72,8 +72,13 @@ impl Ledger {
         let is_altered = (is_narrowed || layout.adds_columns_to(&table.layout))
             && (!is_whole || self.committed_layout(write, view).as_ref() == Some(&layout));
         // If the ledger does not match the checkpoint, treat all ledger entries as uncommitted.
-        let committed = write.info.committed.filter(|_| plan.mode == Mode::Append);
-        let (latest, committed) = (self.log.manifest.latest, committed.unwrap_or(0));
+        let committed = if plan.mode == Mode::Append {
+            write.info.committed
+        } else {
+            None
+        };
+        let latest = self.log.manifest.latest;
+        let committed = committed.unwrap_or(0);
         let is_compared = plan.resync_of.contains(&index) || (is_whole && self.mode.sends_events());
         let may_respell =
             is_compared && self.compares_keys_by_meaning() && !plan.selections.contains_key(&index);
@@ -156,7 +161,9 @@ impl ViewRows<'_> {
     /// those rows with NULL in the new columns, so their retractions may match no entry. Moves each
     /// unmatched retraction to the NULL-padded row.
     async fn match_retractions(&mut self, table: &mut Table) -> Result<(), Error> {
-        let (mut narrow, mut padded, mut ordinal) = (Vec::new(), Vec::new(), 0_u32);
+        let mut narrow = Vec::new();
+        let mut padded = Vec::new();
+        let mut ordinal = 0_u32;
         while let Some(earlier) = table.earlier.pop() {
             let mut corrections = self.sorter();
             let mut scan = Scan::open(self.log, &table.runs, None).await?;

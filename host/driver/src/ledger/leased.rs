@@ -59,7 +59,8 @@ impl Ledger {
         if tables.map(|table| table.runs.len()).max() > Some(MAX_RUNS) {
             self.log.compact(None).await?;
         }
-        let (mut marks, mut key) = (BTreeMap::new(), Vec::new());
+        let mut marks = BTreeMap::new();
+        let mut key = Vec::new();
         let first = self.log.manifest.next_sequence();
         let chunks = chunks.iter();
         let all = chunks.flat_map(|chunk| (0..chunk.rows()).map(move |row| (&**chunk, row)));
@@ -68,7 +69,8 @@ impl Ledger {
             if self.table(view).is_none() {
                 continue;
             }
-            let (mut codec, mut builder) = (self.codec(view), RunBuilder::default());
+            let mut codec = self.codec(view);
+            let mut builder = RunBuilder::default();
             let rows = all
                 .clone()
                 .zip(first..)
@@ -151,29 +153,31 @@ impl Ledger {
             mark.confirmed = rejected.is_empty() && outcome == PieceOutcome::Delivered;
             let mut settled = RunBuilder::default();
             let is_plain = mark.confirmed || (keeps_mark && rejected.is_empty() && !is_retry);
-            for page in mark.pages.clone().filter(|_| !is_plain) {
-                let (keys, versions) = self.log.entries(page).await?;
-                let earlier = if needs_put { &runs[..] } else { &[] };
-                let earlier = self.log.look_up(earlier, &keys).await?;
-                for ((key, sent), earlier) in keys.iter().zip(versions).zip(earlier) {
-                    let index = sent.time - marks.first;
-                    // The entry of a late delete keeps the time of its first refusal.
-                    if marks.late_deletes.contains_key(&index) && !may_have_applied(index) {
-                        continue;
-                    }
-                    let is_own = !needs_put || earlier.is_own(is_shared);
-                    let is_rejected = rejected.binary_search(&index).is_ok()
-                        || (is_retry && is_own && outcome == PieceOutcome::Failed);
-                    // An earlier put may have arrived, unless the target rejects that same row.
-                    let ends_doubt = if is_rejected {
-                        earlier.has_only_marks_of(sent.state)
-                    } else {
-                        outcome == PieceOutcome::Delivered
-                    };
-                    let stays_in_doubt = !is_own && earlier.may_be_present() && !ends_doubt;
-                    let state = outcome.state(sent.state, is_rejected, is_own);
-                    if let Some(state) = state.filter(|_| !stays_in_doubt) {
-                        settled.push(key, Version::new(sent.time, state));
+            if !is_plain {
+                for page in mark.pages.clone() {
+                    let (keys, versions) = self.log.entries(page).await?;
+                    let earlier = if needs_put { &runs[..] } else { &[] };
+                    let earlier = self.log.look_up(earlier, &keys).await?;
+                    for ((key, sent), earlier) in keys.iter().zip(versions).zip(earlier) {
+                        let index = sent.time - marks.first;
+                        // The entry of a late delete keeps the time of its first refusal.
+                        if marks.late_deletes.contains_key(&index) && !may_have_applied(index) {
+                            continue;
+                        }
+                        let is_own = !needs_put || earlier.is_own(is_shared);
+                        let is_rejected = rejected.binary_search(&index).is_ok()
+                            || (is_retry && is_own && outcome == PieceOutcome::Failed);
+                        // An earlier put may have arrived, unless the target rejects that same row.
+                        let ends_doubt = if is_rejected {
+                            earlier.has_only_marks_of(sent.state)
+                        } else {
+                            outcome == PieceOutcome::Delivered
+                        };
+                        let stays_in_doubt = !is_own && earlier.may_be_present() && !ends_doubt;
+                        let state = outcome.state(sent.state, is_rejected, is_own);
+                        if let Some(state) = state.filter(|_| !stays_in_doubt) {
+                            settled.push(key, Version::new(sent.time, state));
+                        }
                     }
                 }
             }
@@ -205,9 +209,9 @@ impl Ledger {
     pub(crate) fn set_conflict(&mut self, view: &View, row: &Chunk, is_owed: bool) -> bool {
         let change = self.conflict_key(view, row, 0);
         let manifest = &mut self.log.manifest;
-        let earlier = match manifest.sequence.filter(|_| is_owed) {
-            Some(now) => manifest.conflict_times.insert(change, now),
-            None => manifest.conflict_times.remove(&change),
+        let earlier = match manifest.sequence {
+            Some(now) if is_owed => manifest.conflict_times.insert(change, now),
+            _ => manifest.conflict_times.remove(&change),
         };
         earlier.is_some()
     }
@@ -224,7 +228,8 @@ impl Ledger {
         }
         let mut key = Vec::new();
         self.codec(view).key(row, 0, &mut key);
-        let letters = (self.pending.iter()).find_map(|it| it.letters.get(row.view as usize));
+        let letters =
+            (self.pending.iter()).find_map(|pending| pending.letters.get(row.view as usize));
         let letter = letters.and_then(|letters| letters.find(&key, view, row, 0));
         letter.is_some_and(|letter| letter.has_row)
     }

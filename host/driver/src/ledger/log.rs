@@ -116,11 +116,13 @@ impl Log {
     /// every checkpoint.
     pub(super) async fn clear(&mut self, keeps: impl Fn(&str) -> bool) -> Result<(), Error> {
         self.manifest.tags.clear();
-        (self.manifest.load, self.manifest.progress) = (None, None);
+        self.manifest.load = None;
+        self.manifest.progress = None;
         self.manifest.overtaken = None;
         self.manifest.tables.retain(|name, _| keeps(name));
         if self.manifest.tables.is_empty() {
-            (self.manifest.latest, self.manifest.sequence) = (0, None);
+            self.manifest.latest = 0;
+            self.manifest.sequence = None;
         }
         self.discard_staged();
         self.collects = true;
@@ -156,7 +158,8 @@ impl Log {
     /// Stores the manifest, and deletes every page that it does not list.
     pub(super) async fn publish_and_collect(&mut self, is_durable: bool) -> Result<(), Error> {
         self.discard_unlisted();
-        (self.collects, self.has_evicted) = (true, false);
+        self.collects = true;
+        self.has_evicted = false;
         self.commit(is_durable).await
     }
 

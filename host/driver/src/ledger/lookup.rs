@@ -28,8 +28,11 @@ impl Ledger {
         let runs = self.table(view).map(|table| table.runs.clone());
         let entries = self.log.look_up(&runs.unwrap_or_default(), &keys).await?;
         let record = |(index, entries): (usize, Entries)| {
-            let (key, version, (chunk, row)) = (&keys[index], versions[index], rows[index]);
-            let letters = (self.pending.iter()).find_map(|it| it.letters.get(chunk.view as usize));
+            let key = &keys[index];
+            let version = versions[index];
+            let (chunk, row) = rows[index];
+            let letters =
+                (self.pending.iter()).find_map(|pending| pending.letters.get(chunk.view as usize));
             let change = Manifest::conflict_key(chunk.view, key, version.state);
             let newest = entries.newest();
             let record = KeyRecord {
@@ -63,7 +66,8 @@ impl Log {
         order.sort_unstable_by_key(|index| &keys[*index]);
         let mut key = Vec::new();
         for run in runs.iter().filter(|run| !run.pages.is_empty()) {
-            let (mut left, mut start) = (&order[..], run.pages.start);
+            let mut left = &order[..];
+            let mut start = run.pages.start;
             while let Some(first) = left.first() {
                 let id = self.page_of(&keys[*first], start, run.pages.end).await?;
                 start = id + 1;
@@ -78,7 +82,7 @@ impl Log {
                     while entry.is_some() && key < keys[*index] {
                         entry = page.next(&mut key)?;
                     }
-                    let entry = entry.filter(|_| key == keys[*index]);
+                    let entry = if key == keys[*index] { entry } else { None };
                     found[*index]
                         .0
                         .extend(entry.map(|version| (version, run.confirmed)));
@@ -92,8 +96,10 @@ impl Log {
     /// Returns the keys of a page, and their entries.
     pub(super) async fn entries(&mut self, id: u64) -> Result<(Vec<Vec<u8>>, Vec<Version>), Error> {
         self.flush().await?;
-        let (mut page, mut key) = (self.page(id).await?, Vec::new());
-        let (mut keys, mut versions) = (Vec::new(), Vec::new());
+        let mut page = self.page(id).await?;
+        let mut key = Vec::new();
+        let mut keys = Vec::new();
+        let mut versions = Vec::new();
         while let Some(version) = page.next(&mut key)? {
             keys.push(key.clone());
             versions.push(version);

@@ -82,7 +82,7 @@ impl Ledger {
         let mut tables = manifest.tables.clone();
         for (name, table) in &mut tables {
             let view = views.iter().find(|view| view.name == *name);
-            if let Some(view) = view.filter(|_| may_have_foreign_keys) {
+            if may_have_foreign_keys && let Some(view) = view {
                 self.remove_foreign_keys(view, table).await?;
             }
             if let Some(never_put) = self.log.manifest.never_put.get(name).cloned() {
@@ -227,8 +227,10 @@ mod tests {
 
     #[test]
     fn a_repaired_key_is_the_sinks_own_only_if_its_last_change_was_a_put() {
-        let (put, delete) = ((State::Present([0; 8]), true), (State::Deleted, true));
-        let (repair, failed_delete) = ((State::Rejected, false), (State::Deleted, false));
+        let put = (State::Present([0; 8]), true);
+        let delete = (State::Deleted, true);
+        let repair = (State::Rejected, false);
+        let failed_delete = (State::Deleted, false);
         for (history, expected) in [
             (&[repair][..], true),
             (&[repair, failed_delete], true),

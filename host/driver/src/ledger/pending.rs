@@ -83,10 +83,8 @@ impl Pending {
             let segments = segments.iter();
             segments.filter(|segment| segment.id != STREAMED || !is_replaced(&segment.view))
         };
-        let (rows, bytes) = (
-            sent().map(|segment| segment.rows as u64).sum(),
-            sent().map(|segment| segment.bytes as u64).sum(),
-        );
+        let rows = sent().map(|segment| segment.rows as u64).sum();
+        let bytes = sent().map(|segment| segment.bytes as u64).sum();
         let of_resync = sent().filter(|segment| is_replaced(&segment.view));
         let differing = of_resync.map(|segment| segment.rows as u64).sum();
 
@@ -255,7 +253,8 @@ impl Ledger {
         }
         self.log.manifest.tables = tables;
         self.log.manifest.tags = vec![pending.plan.tag];
-        (self.log.manifest.load, self.log.manifest.progress) = (None, None);
+        self.log.manifest.load = None;
+        self.log.manifest.progress = None;
         self.log.retire(&pending.confirmations);
         // Use a durable update if the ledger may have new tables, because losing them would force a
         // rebuild. Otherwise the update only confirms the batch, and losing it only leaves keys in

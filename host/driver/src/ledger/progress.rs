@@ -31,11 +31,13 @@ impl Ledger {
     /// count. A leased sink's new component may store them differently, whereas sending events again would
     /// change their idempotency keys.
     pub(super) fn interrupted_load(&self, write: &Write, plan: &Plan) -> (Vec<u32>, bool) {
-        let (manifest, sink_id) = (&self.log.manifest, &self.sink_id);
+        let manifest = &self.log.manifest;
+        let sink_id = &self.sink_id;
         let Some((load, earlier)) = plan.load.as_ref().zip(manifest.load.as_ref()) else {
             return (Vec::new(), false);
         };
-        let (is_new, sends_events) = (load.has_new_writer(earlier), self.mode.sends_events());
+        let is_new = load.has_new_writer(earlier);
+        let sends_events = self.mode.sends_events();
         let continues =
             load.follows(earlier) && (!is_new || (sends_events && !load.has_new_settings(earlier)));
         if load.id == earlier.id && !continues {
@@ -61,7 +63,12 @@ impl Ledger {
         let snapshots = write.info.snapshot_of.iter();
         let snapshots = snapshots.filter(|view| !plan.resync_of.contains(view));
         let follows = load.follows(earlier) && is_newer && snapshots.clone().all(has_table);
-        (snapshots.copied().filter(|_| follows).collect(), continues)
+        let followed = if follows {
+            snapshots.copied().collect()
+        } else {
+            Vec::new()
+        };
+        (followed, continues)
     }
 
     /// Removes the marks of earlier workers that newer entries make redundant, so that a batch which
@@ -206,14 +213,18 @@ impl Ledger {
     ) -> Result<u64, Error> {
         let chunks = {
             let mut pulled = lock(&pulled.chunks);
-            let Some(pulled) = pulled.as_mut().filter(|_| !rows.is_empty()) else {
+            if rows.is_empty() {
+                return Ok(rows.start);
+            }
+            let Some(pulled) = pulled.as_mut() else {
                 return Ok(rows.start);
             };
             let chunks = pulled.clone();
             pulled.retain(|(first, chunk)| first + chunk.rows() as u64 > rows.end);
             chunks
         };
-        let (mut builders, mut key) = (BTreeMap::<_, RunBuilder>::new(), Vec::new());
+        let mut builders = BTreeMap::<_, RunBuilder>::new();
+        let mut key = Vec::new();
         for (first, chunk) in chunks {
             let view = &write.views[chunk.view as usize];
             let end = rows.end.min(first + chunk.rows() as u64);
@@ -245,8 +256,15 @@ impl Ledger {
     /// Adds the entries of `builder` to the table `name` in memory, unless the ledger is full.
     async fn add_confirmed(&mut self, name: &str, builder: &mut RunBuilder) -> Result<(), Error> {
         let has_room = builder.bytes() > 0 && self.log.has_room(builder.bytes() as u64);
-        let table = self.log.manifest.tables.get(name).filter(|_| has_room);
-        let (Some(table), Some(pending)) = (table, &mut self.pending) else {
+        let table = if has_room {
+            self.log.manifest.tables.get(name)
+        } else {
+            None
+        };
+        let Some(table) = table else {
+            return Ok(());
+        };
+        let Some(pending) = &mut self.pending else {
             return Ok(());
         };
         // Only these runs are merged, because a merge would make the batch's marks permanent.

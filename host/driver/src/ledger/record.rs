@@ -88,7 +88,8 @@ impl Ledger {
         let has_rewritten = self
             .retain_own_keys(write, plan, is_outdated, rewrites_load)
             .await?;
-        let (manifest, snapshots) = (&self.log.manifest, &write.info.snapshot_of);
+        let manifest = &self.log.manifest;
+        let snapshots = &write.info.snapshot_of;
         let is_repeated = |segment: &Segment| {
             !snapshots.contains(&segment.view) && segment.min <= manifest.latest
         };
@@ -151,7 +152,11 @@ impl Ledger {
             let views = write.views.iter();
             (manifest.targets).extend(views.map(|view| (view.name.clone(), target.clone())));
         }
-        manifest.tags = Vec::from_iter(committed.filter(|_| plan.mode == Mode::Append));
+        manifest.tags = Vec::from_iter(if plan.mode == Mode::Append {
+            committed
+        } else {
+            None
+        });
         // List this batch's tag only if all of its entries are already recorded. Entries that are
         // staged during the write could be lost even though the batch commits.
         if pending.teed.is_empty() {
@@ -304,7 +309,8 @@ impl Ledger {
             && !self.lacks_committed_columns(stored.as_ref(), write, view);
         let sends_events = self.mode.sends_events();
         let spares_other_rows = self.spares_other_rows;
-        let (spool, time) = (&mut pending.spool, write.info.upper.saturating_sub(1));
+        let spool = &mut pending.spool;
+        let time = write.info.upper.saturating_sub(1);
         let mut rows = ViewRows {
             log: &mut self.log,
             reader,
@@ -317,7 +323,8 @@ impl Ledger {
         // A leased sink's rows are marked piece by piece, so only their comparison happens here.
         let has_pieces = marks_pieces && plan.mode != Mode::Rebuild;
         let (mut table, marks) = if plan.mode == Mode::Rebuild {
-            let (mut runs, codec) = (rows.record().await?, rows.codec());
+            let mut runs = rows.record().await?;
+            let codec = rows.codec();
             let mut doubts = rows.sorter();
             // In a shared target, nothing proves that the sink has ever put a rejected key.
             let rejected = if self.mode.shares_target() {
@@ -373,7 +380,11 @@ impl Ledger {
                 None => table.clone(),
             };
             let marks = if self.envelope == Envelope::Upsert {
-                let letters = pending.letters.get(index as usize).filter(|_| sends_events);
+                let letters = if sends_events {
+                    pending.letters.get(index as usize)
+                } else {
+                    None
+                };
                 let (marks, all) = rows
                     .resync_by_key(&compared, (plan, is_swapped), letters, time, spool)
                     .await?;
@@ -385,9 +396,9 @@ impl Ledger {
                         .await?;
                 }
                 let replacement = all.map(|runs| (view.name.clone(), Table::new(layout, runs)));
-                pending
-                    .replacements
-                    .extend(replacement.filter(|_| !has_pieces));
+                if !has_pieces {
+                    pending.replacements.extend(replacement);
+                }
                 marks
             } else {
                 rows.resync_by_count(&compared, (committed, time), spool)
@@ -424,7 +435,11 @@ impl Ledger {
                 // If the ledger does not match the checkpoint, treat all ledger entries as
                 // uncommitted.
                 let is_current = plan.mode == Mode::Append && !has_stale_doubts;
-                let committed = write.info.committed.filter(|_| is_current);
+                let committed = if is_current {
+                    write.info.committed
+                } else {
+                    None
+                };
                 let mut letters = Vec::new();
                 if convertible.is_some() {
                     letters = letters_of(&self.dead_letters, view)?;

@@ -13,7 +13,8 @@ impl Ledger {
     /// Marks the views that are missing from `write` as removed, and warns about deletes that
     /// cannot be sent.
     pub(super) fn track_removed_views(&mut self, write: &Write) {
-        let (sink_id, manifest) = (&self.sink_id, &mut self.log.manifest);
+        let sink_id = &self.sink_id;
+        let manifest = &mut self.log.manifest;
         let configured = |name: &str| write.views.iter().find(|view| view.name == name);
         // If a view has only gained columns, ledger entries that hold whole rows can be converted
         // by filling the new columns with NULL. Deletes can then still be sent for those rows.

@@ -47,7 +47,8 @@ impl ViewRows<'_> {
         table: &Table,
         respeller: &KeyRespeller,
     ) -> Result<bool, Error> {
-        let (mut has_old, mut has_new) = (false, false);
+        let mut has_old = false;
+        let mut has_new = false;
         let mut scan = Scan::open(self.log, &table.runs, None).await?;
         while !(has_old && has_new) && scan.advance(self.log).await? {
             let spelling = respeller.spelling(&scan.key)?;

@@ -121,7 +121,8 @@ impl Log {
         mut is_wanted: impl FnMut(&[u8], &mut [Version]) -> Result<bool, Corrupt>,
     ) -> Result<Run, Error> {
         let mut scan = Scan::open(self, runs, committed).await?;
-        let (mut pages, mut merged) = (PageWriter::new(self.manifest.seed), Run::default());
+        let mut pages = PageWriter::new(self.manifest.seed);
+        let mut merged = Run::default();
         while scan.advance(self).await? {
             if is_wanted(&scan.key, &mut scan.versions)? {
                 pages.push(&scan.key, &scan.versions);
@@ -157,7 +158,8 @@ impl Log {
 
     /// Stages the entries of `builder` as a confirmed run that does not count towards the quota.
     pub(super) async fn stage_confirmed(&mut self, builder: &mut RunBuilder) -> Result<Run, Error> {
-        let (mut run, mut pages) = (Run::default(), builder.finish(self.manifest.seed));
+        let mut run = Run::default();
+        let mut pages = builder.finish(self.manifest.seed);
         self.append(&mut run, &mut pages).await?;
         self.exempt_from_quota(&run);
         run.confirmed = true;
@@ -209,7 +211,7 @@ impl Log {
                 due.retain(|run| run.confirmed);
             }
             runs.retain(|run| !due.contains(run));
-            let committed = committed.filter(|_| runs.is_empty());
+            let committed = if runs.is_empty() { committed } else { None };
             let merged = self.merge(&due, committed, |_, _| Ok(true)).await?;
             runs.extend(marks);
             runs.extend((merged.entries > 0).then_some(merged));

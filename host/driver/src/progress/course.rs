@@ -130,7 +130,8 @@ impl ProgressState {
         self.failing_since = None;
         self.is_crash_looping = false;
         self.has_delivered = true;
-        (self.retry_at, self.throttled_until) = (None, None);
+        self.retry_at = None;
+        self.throttled_until = None;
         self.advanced_at = Some(Instant::now());
     }
 
@@ -173,7 +174,8 @@ impl ProgressState {
             // A takeover does not end an outage, so failures count until the checkpoint advances.
             Notice::StandingBy { patience, .. } => {
                 self.set_activity(Activity::StandingBy, now);
-                (self.failures, self.retry_at) = (0, None);
+                self.failures = 0;
+                self.retry_at = None;
                 self.standby_interval = *patience;
                 self.is_history_lost = false;
             }

@@ -99,7 +99,8 @@ impl Progress {
             } => self.record_event("snapshot", format!("Began a snapshot of {object}")),
             Notice::Committed { rows: count, .. } => {
                 let state = lock(&self.state);
-                let (activity, was_failing) = (state.activity(), state.failing_since.is_some());
+                let activity = state.activity();
+                let was_failing = state.failing_since.is_some();
                 drop(state);
                 if activity == Activity::Snapshot {
                     let message = format!("Committed the snapshot, with {}", rows(*count));

@@ -25,7 +25,11 @@ impl Progress {
         }
         stuck(&Observation {
             failing,
-            margin_ms: seen.margin_ms.filter(|_| !state.closes_gaps),
+            margin_ms: if state.closes_gaps {
+                None
+            } else {
+                seen.margin_ms
+            },
             ..*seen
         })
     }

@@ -218,7 +218,9 @@ impl Progress {
     pub(crate) fn set_names_unchecked(&self, failure: Option<(Instant, &Message)>) -> bool {
         let mut state = lock(&self.state);
         // Do not overwrite the error of a failing worker, which is more informative.
-        if let Some((_, message)) = failure.filter(|_| state.failing_since.is_none()) {
+        if let Some((_, message)) = failure
+            && state.failing_since.is_none()
+        {
             state.set_last_error("names-unchecked", message.clone(), Instant::now());
         }
         let since = failure.map(|(since, _)| since);

@@ -73,7 +73,8 @@ async fn a_throttled_load_is_stuck_only_once_it_stops_advancing() {
     use mz_sink_core::session::SessionError;
     use mz_sink_health::StuckReason;
 
-    let (progress, hour) = (Progress::default(), Duration::from_secs(3600));
+    let progress = Progress::default();
+    let hour = Duration::from_secs(3600);
     let after = async |code: &str, wait| {
         let failure = Failure {
             code: code.into(),

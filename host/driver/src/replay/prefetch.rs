@@ -64,7 +64,8 @@ impl<'a, S: Source> Prefetch<'a, S> {
             objects: &inspection.objects,
             views: &inspection.views,
         };
-        let (object, options) = (&committed.objects[index], ReplayOptions::default());
+        let object = &committed.objects[index];
+        let options = ReplayOptions::default();
         let mut read = ViewRead::new(committed, index, config.clone(), entries, options).ok()?;
         let scan = read.prefetch()?;
 

@@ -41,7 +41,8 @@ pub(super) async fn read_all<S: Sink>(
         job.options,
     )?;
     for mut read in reads {
-        let (found, view) = (&opened.objects[read.index], &opened.views[read.index]);
+        let found = &opened.objects[read.index];
+        let view = &opened.views[read.index];
         let mut measured: Option<ReadPlan<'_>> = None;
         let mut step = read.start()?;
         loop {
@@ -70,7 +71,8 @@ pub(super) async fn read_all<S: Sink>(
                         }
                         None => ReadPlan::whole(found, view, &read.config),
                     };
-                    let (scan, cost) = (plan.scan(start, end), plan.cost(share, true));
+                    let scan = plan.scan(start, end);
+                    let cost = plan.cost(share, true);
                     measured = Some(plan);
                     subscribe(source, scan, cost, &mut read).await?
                 }

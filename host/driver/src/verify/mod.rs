@@ -299,9 +299,15 @@ async fn compare_view<S: Source>(
     job: &Job<'_>,
     is_worker_idle: bool,
 ) -> Result<Pass, VerifyFailure> {
-    let (config, options, limits, opened) = (job.config, job.options, job.limits, job.opened);
-    let (index, envelope, left_out) = (job.index, job.envelope, job.left_out.as_deref());
-    let (view, found) = (&opened.views[index], &opened.objects[index]);
+    let config = job.config;
+    let options = job.options;
+    let limits = job.limits;
+    let opened = job.opened;
+    let index = job.index;
+    let envelope = job.envelope;
+    let left_out = job.left_out.as_deref();
+    let view = &opened.views[index];
+    let found = &opened.objects[index];
     let began = tokio::time::Instant::now();
     let first = target::page(sink, index as u32, None, FIRST_ROWS).await?;
     let values = ValueForm::of(&opened.found);
@@ -334,7 +340,8 @@ async fn compare_view<S: Source>(
     let sample = Sample::new(options.sample);
     let parts = || Parts::new(options.memory / 4, &options.folder, &sample);
     let columns = ListedColumns::new(view, (limits.is_leased && form.has_key()).then(parts));
-    let (mut of_view, of_target) = (parts(), (parts(), columns));
+    let mut of_view = parts();
+    let of_target = (parts(), columns);
     let rows = ViewRows::new(job, &form, &mut of_view);
     let reading = Reading::begin(source, side, job, rows, frontier, is_worker_idle).await?;
     // If the view could only be read at a time after the committed frontier, wait for a running
@@ -365,7 +372,8 @@ async fn compare_view<S: Source>(
         }
     }
     let (caught_up, mut has_caught_up) = watch::channel(false);
-    let (is_held, view_rows) = (reading.is_held, reading.estimated_rows);
+    let is_held = reading.is_held;
+    let view_rows = reading.estimated_rows;
     let until = watch::Sender::new(End::Unknown);
     let targets = async {
         let of_target = target::read(sink, job, &form, view_rows, of_target).await?;

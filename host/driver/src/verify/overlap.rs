@@ -32,7 +32,8 @@ pub async fn overlapping_views(
     let found = async {
         let opened = open(source, &mut Writer::new(sink, None), config).await?;
         let opened = opened.ok_or(VerifyFailure::NothingCommitted)?;
-        let (mut overlapping, hasher) = (BTreeSet::new(), RandomState::default());
+        let mut overlapping = BTreeSet::new();
+        let hasher = RandomState::default();
         for (view, index) in opened.views.iter().zip(0..) {
             let form =
                 Form::with_values(view, config.envelope, ValueForm::of(&opened.found), "[]")?;

@@ -169,7 +169,8 @@ impl Parts {
     pub(super) fn semi_join(self, other: &mut Self, mut each: impl FnMut(&[u8])) -> io::Result<()> {
         for (part, other) in self.files.into_iter().zip(&mut other.files) {
             other.flush()?;
-            let (other, mut keys) = (&mut other.get_mut().file, HashSet::new());
+            let other = &mut other.get_mut().file;
+            let mut keys = HashSet::new();
             other.rewind()?;
             record::read_all(other, |record| {
                 keys.insert(self.sample.hash.hash_one(record.key));
@@ -300,14 +301,17 @@ fn compare_serially(
         sample,
         depth,
     } = of_view;
-    let (mut counts, mut differences) = (Counts::default(), Vec::new());
+    let mut counts = Counts::default();
+    let mut differences = Vec::new();
 
     let pairs: Vec<_> = files.into_iter().zip(of_target.files).collect();
     for (view, target) in pairs {
-        let (mut view, mut target) = (finished(view)?, finished(target)?);
+        let mut view = finished(view)?;
+        let mut target = finished(target)?;
         if view.bytes + view.rows * INDEX_ENTRY <= memory as u64 {
             let remainder = || Parts::at_depth(depth, 1, memory / PARTS, &folder, &sample);
-            let (mut of_view, mut of_target) = (remainder(), remainder());
+            let mut of_view = remainder();
+            let mut of_target = remainder();
             counts.equal += remove_equal((view, target), end, &mut of_view, &mut of_target)?;
             view = finished(of_view.files.remove(0))?;
             target = finished(of_target.files.remove(0))?;
@@ -321,7 +325,8 @@ fn compare_serially(
         let (part_counts, mut found) = if size > memory as u64 && depth < MAX_DEPTH {
             let parts = (2 * size).div_ceil(memory.max(1) as u64).min(PARTS as u64) as usize;
             let deeper = || Parts::at_depth(depth + 1, parts, memory, &folder, &sample);
-            let (mut of_view, mut of_target) = (deeper(), deeper());
+            let mut of_view = deeper();
+            let mut of_target = deeper();
             read(view, |record| of_view.put(record))?;
             read(target, |record| of_target.put(record))?;
             compare_serially(of_view, of_target, end, rejected, expired, left)?
@@ -403,11 +408,14 @@ mod tests {
             key: Vec::new(),
         };
         let form = Form::new(&view, Envelope::Diff, "[]").map_err(io::Error::other)?;
-        let (rejected, folder) = (Rejections::new(&form, []), tempfile::tempdir()?);
+        let rejected = Rejections::new(&form, []);
+        let folder = tempfile::tempdir()?;
         for memory in [2 << 10, 1 << 20] {
             let sample = Sample::new(1.0);
             let parts = || Parts::new(memory, folder.path(), &sample);
-            let (mut of_view, mut of_target, mut model) = (parts(), parts(), Comparison::default());
+            let mut of_view = parts();
+            let mut of_target = parts();
+            let mut model = Comparison::default();
             for (history, a) in histories.iter().zip(0..) {
                 for (found, b) in sequences(&[0, 1, 2]).into_iter().zip(0..) {
                     // The last value is larger than a read buffer.

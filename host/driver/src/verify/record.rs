@@ -63,7 +63,8 @@ impl<'a> Record<'a> {
         let (key, after) = field(after)?;
         let (rest, after) = field(after)?;
         *bytes = after;
-        let (count, time) = (u64::from_le_bytes(*count), u64::from_le_bytes(*time));
+        let count = u64::from_le_bytes(*count);
+        let time = u64::from_le_bytes(*time);
         let kind = match tag {
             0 => Kind::Found,
             1 => Kind::Change(Change::Before(count), time),

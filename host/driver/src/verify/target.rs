@@ -46,7 +46,8 @@ pub(super) async fn for_each_page(
     view: u32,
     mut each: impl FnMut(&str) -> Result<(), PageError>,
 ) -> Result<(), VerifyFailure> {
-    let (mut seen_tokens, mut after) = (HashSet::new(), None);
+    let mut seen_tokens = HashSet::new();
+    let mut after = None;
     loop {
         let page = page(sink, view, after, ROWS).await?;
         each(&page.rows)?;
@@ -68,13 +69,19 @@ pub(super) async fn read(
     view_rows: u64,
     (mut parts, mut columns): (Parts, ListedColumns),
 ) -> Result<(Parts, ListedColumns), VerifyFailure> {
-    let (view, limits, progress) = (job.index as u32, job.limits, job.progress);
+    let view = job.index as u32;
+    let limits = job.limits;
+    let progress = job.progress;
     // The page tokens seen so far. A repeated token means that the pagination would never end.
     let mut seen_tokens = HashSet::new();
     let mut next_page = Some(page(sink, view, None, ROWS).await?);
     let earlier = progress.of_targets.load(Relaxed);
     // Apply a size limit to a shared target, which can be much larger than the view.
-    let max_bytes = limits.max_view_bytes.filter(|_| limits.shares_target);
+    let max_bytes = if limits.shares_target {
+        limits.max_view_bytes
+    } else {
+        None
+    };
     let mut bytes = 0;
     while let Some(Page { rows, next }) = next_page.take() {
         bytes += rows.len() as u64;
@@ -83,7 +90,8 @@ pub(super) async fn read(
         }
         let form = form.clone();
         let store = move || {
-            let (mut count, mut stored) = (0_u64, Ok(()));
+            let mut count = 0_u64;
+            let mut stored = Ok(());
             form.for_each_row_with_members(&rows, |row, has_member| {
                 count += 1;
                 if stored.is_ok() {

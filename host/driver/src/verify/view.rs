@@ -67,13 +67,15 @@ impl<'a, S: Source> Reading<'a, S> {
         committed: Frontier,
         is_worker_idle: bool,
     ) -> Result<Self, VerifyFailure> {
-        let (found, share) = (&job.opened.objects[job.index], job.limits.budget.as_ref());
+        let found = &job.opened.objects[job.index];
+        let share = job.limits.budget.as_ref();
         let mut config = job.config.clone();
         config.envelope = job.envelope;
         // Reconnecting also ends any subscription left over from the previous view.
         connect(source, config.cluster.as_deref()).await?;
         let mut plan = ReadPlan::measure(source, found, rows.view, &config).await?;
-        let (is_sliced, cost) = (plan.is_sliced(), plan.cost(share, false));
+        let is_sliced = plan.is_sliced();
+        let cost = plan.cost(share, false);
         // Staying within the memory budget splits the read into time windows, so the history must
         // stay readable from one window to the next. A sliced read always holds that history.
         if !is_sliced && found.resumable_for() < config.commit_lag() {
@@ -156,7 +158,8 @@ impl<'a, S: Source> Reading<'a, S> {
             let count = self.rows.chunk.rows() as u64;
             progress.of_views.fetch_add(count, Relaxed);
             self.rows.chunk.truncate(0);
-            let (closed, is_last_piece) = (self.rows.closed, self.cursor.is_last_piece());
+            let closed = self.rows.closed;
+            let is_last_piece = self.cursor.is_last_piece();
             let is_enough = async {
                 end.wait_for(|end| matches!(*end, End::At(end) if closed >= end))
                     .await
@@ -207,9 +210,8 @@ impl Consumer for ViewRows<'_> {
     }
 
     fn row(&mut self, row: &impl Fields) -> Result<(), VerifyFailure> {
-        let (Some(decoder), chunk) = (&self.decoder, &mut self.chunk) else {
-            return Err(StreamError::NoStart.into());
-        };
+        let decoder = self.decoder.as_ref().ok_or(StreamError::NoStart)?;
+        let chunk = &mut self.chunk;
         let at = chunk.rows();
         let decoded = decoder
             .decode(row, chunk)

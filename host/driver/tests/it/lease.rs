@@ -288,7 +288,8 @@ impl Fake {
 
 async fn commit(worker: &mut Worker, rows: u64) -> Result<(), SinkError> {
     let epoch = worker.sink.worker;
-    let (expected, next) = (checkpoint(epoch, 0), checkpoint(epoch, 1));
+    let expected = checkpoint(epoch, 0);
+    let next = checkpoint(epoch, 1);
     worker.write(batch(epoch, rows), Some(expected), next).await
 }
 
@@ -396,7 +397,8 @@ async fn a_slow_store_gets_one_read_and_one_commit_for_a_short_batch() {
         commit(&mut worker, 0).await.unwrap();
         world.state().operations = 0;
         for attempt in 1..=10 {
-            let (expected, next) = (checkpoint(1, attempt), checkpoint(1, attempt + 1));
+            let expected = checkpoint(1, attempt);
+            let next = checkpoint(1, attempt + 1);
             let mut rows = batch(1, 5);
             rows.0.upper = attempt;
             worker.write(rows, Some(expected), next).await.unwrap();

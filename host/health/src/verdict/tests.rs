@@ -10,7 +10,8 @@ fn the_facts_decide_the_state_its_reason_and_the_health_check() {
         ..Facts::default()
     };
     let doing = |activity| of(Process::Reports(activity));
-    let (running, unknown) = (|| doing(Activity::Running), || of(Process::Unknown));
+    let running = || doing(Activity::Running);
+    let unknown = || of(Process::Unknown);
     let lost = Some(StuckReason::HistoryLost);
     #[rustfmt::skip]
     let cases = [

@@ -22,7 +22,8 @@ pub(crate) async fn shrink<T: Target>(
     first: Shown,
 ) -> (Scenario, Diagnosis, Vec<String>) {
     let until = Instant::now() + TIME;
-    let (mut small, mut shown) = (scenario.clone(), first);
+    let mut small = scenario.clone();
+    let mut shown = first;
     // Try prefixes first, because most failures need only the first steps.
     for steps in 1..scenario.steps.len() {
         let shorter = Scenario {
@@ -30,7 +31,8 @@ pub(crate) async fn shrink<T: Target>(
             ..scenario.clone()
         };
         if let Some(found) = again(arena, &shorter, points, &shown, until).await {
-            (small, shown) = (shorter, found);
+            small = shorter;
+            shown = found;
             break;
         }
     }

@@ -63,7 +63,8 @@ impl Projection {
 }
 
 pub(super) fn project(tables: &[DeclaredTable], scenario: &Scenario) -> Result<Scenario, String> {
-    let (mut scenario, mut projections) = (scenario.clone(), HashMap::new());
+    let mut scenario = scenario.clone();
+    let mut projections = HashMap::new();
     let reduce = |view: &mut ViewSpec| {
         let projection = Projection::new(tables, view)?;
         view.clone_from(&projection.spec);

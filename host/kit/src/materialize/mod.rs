@@ -125,7 +125,8 @@ impl World {
     /// Adds a view without rows, in the place of any with this name.
     pub(crate) fn create(&self, name: &str, columns: &[Column], key: &[usize]) {
         let mut state = self.state();
-        let (id, clock) = (state.next_id, state.clock);
+        let id = state.next_id;
+        let clock = state.clock;
         state.next_id += 1;
         state.objects.retain(|object| object.name != name);
         state.objects.push(Object {
@@ -210,7 +211,8 @@ impl State {
 
 impl Object {
     fn change(&mut self, time: u64, change: &Change) {
-        let (row, is_whole) = (&change.row, change.row.len() == self.columns.len());
+        let row = &change.row;
+        let is_whole = change.row.len() == self.columns.len();
         let place = |(at, column): (usize, &usize)| match change.op {
             Op::Delete if !is_whole => row.get(at),
             _ => row.get(*column),
@@ -261,7 +263,9 @@ impl Object {
                 });
             }
         }
-        moves.retain(|it| it.row.is_some() || it.is_passing || before.contains(&it.key));
+        moves.retain(|change| {
+            change.row.is_some() || change.is_passing || before.contains(&change.key)
+        });
         moves
     }
 
@@ -321,12 +325,12 @@ mod tests {
         let moves = world.moves(START + STEP);
         let shown = moves
             .iter()
-            .map(|it| (it.key[0].as_deref(), it.row.clone()));
+            .map(|change| (change.key[0].as_deref(), change.row.clone()));
         let expected = [(Some("1"), Some(row(&["1", "c"]))), (Some("2"), None)];
         assert_eq!(shown.collect::<Vec<_>>(), expected);
         // Of a key that came and went within a batch, only the first change can be seen.
         let moves = world.moves(START);
-        let passing = moves.iter().filter(|it| it.is_passing).count();
+        let passing = moves.iter().filter(|change| change.is_passing).count();
         assert_eq!((moves.len(), passing), (3, 2), "{moves:?}");
     }
 }

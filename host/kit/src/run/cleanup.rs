@@ -59,11 +59,10 @@ impl<T: Target> Run<'_, T> {
         if self.target.schema_policy().shares_target() {
             return false;
         }
-        let Some(mut sink) = self
-            .instance(None)
-            .ok()
-            .filter(|_| self.target.can_retire())
-        else {
+        if !self.target.can_retire() {
+            return false;
+        }
+        let Some(mut sink) = self.instance(None).ok() else {
             return false;
         };
         // The checkpoint says that the target is shared, but this one belongs to the run.

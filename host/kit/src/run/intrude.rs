@@ -53,7 +53,8 @@ impl<T: Target> Run<'_, T> {
         if self.stores() {
             self.record
                 .note("-- another instance opens, and stays open");
-            let (views, mut sink) = (self.views().await?, self.instance(None)?);
+            let views = self.views().await?;
+            let mut sink = self.instance(None)?;
             let opened = sink.open(&views).await;
             opened.map_err(|error| Problem::Ended(SessionError::of_sink("open", error)))?;
             self.bystander = Some(sink);
@@ -74,7 +75,8 @@ impl<T: Target> Run<'_, T> {
             .note("-- the other instance reads the checkpoint, and writes with wrong ones");
         let sink_id = self.config.sink_id.clone();
         let remembered = |call: &str, found: Option<&str>| {
-            let (found, stored) = (shown(found, &sink_id), shown(stored.as_deref(), &sink_id));
+            let found = shown(found, &sink_id);
+            let stored = shown(stored.as_deref(), &sink_id);
             let what = format!("another worker stored {stored}, but `{call}` returned {found}");
             Problem::breaks(&READ_AGAIN, &what)
         };

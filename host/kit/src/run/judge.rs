@@ -96,7 +96,7 @@ impl<T: Target> Run<'_, T> {
         self.rejections()?;
         let mut batches = std::mem::take(&mut self.batches);
         for batch in &mut batches {
-            batch.moves.retain(|it| !self.is_rejected(it));
+            batch.moves.retain(|change| !self.is_rejected(change));
         }
         let mut deliveries = self.record.log().deliveries.clone();
         deliveries.truncate(self.delivered);
@@ -119,7 +119,7 @@ impl<T: Target> Run<'_, T> {
     /// Whether the sink has rejected a row with this key.
     fn is_rejected(&self, of: &Move) -> bool {
         let name = self.target.view_name(&self.place, &of.view);
-        let view = self.scenario.views.iter().find(|it| it.name == of.view);
+        let view = self.scenario.views.iter().find(|spec| spec.name == of.view);
         let Some(view) = view else { return false };
         let names = view.key.iter().map(|at| &view.columns[*at].name);
         let key: Vec<_> = names.zip(&of.key).collect();
@@ -133,7 +133,8 @@ impl<T: Target> Run<'_, T> {
     }
 
     async fn verified(&self) -> Result<Result<Vec<Verified>, VerifyFailure>, Problem> {
-        let (mut feed, mut side) = (self.world.feed_to_compare(), self.world.feed_to_compare());
+        let mut feed = self.world.feed_to_compare();
+        let mut side = self.world.feed_to_compare();
         let mut sink = self.instance(None)?;
         let letters = self.letters.clone();
         // The row that remains of a duplicated key is missing until the scenario replays it.
@@ -141,7 +142,7 @@ impl<T: Target> Run<'_, T> {
             let mut entries = letters.entries();
             for entry in entries
                 .iter_mut()
-                .filter(|it| it.category == "key-violation")
+                .filter(|entry| entry.category == "key-violation")
             {
                 entry.category = Rejections::AWAITS_REPLAY.into();
             }
@@ -271,7 +272,8 @@ impl<T: Target> Run<'_, T> {
 
     /// The views as the sink gets them.
     pub(super) async fn views(&self) -> Result<Vec<View>, Problem> {
-        let (mut feed, names) = (self.world.feed(), self.spec().object_names());
+        let mut feed = self.world.feed();
+        let names = self.spec().object_names();
         let names = names.map_err(|error| Problem::Ended(error.into()))?;
         let found = mz_sink_driver::look_up::views(&mut feed, &names, &self.config).await;
         Ok(found.map_err(Problem::Ended)?.1)
@@ -312,7 +314,9 @@ fn uncompared_columns(verified: &Verified) -> Option<String> {
 
 fn rows(verified: &[Verified], when: When, log: &Log) -> Result<(), Problem> {
     let mut lines = Vec::new();
-    let (mut missing, mut extra, mut different) = (0, 0, 0);
+    let mut missing = 0;
+    let mut extra = 0;
+    let mut different = 0;
     for view in verified {
         missing += view.counts.missing;
         extra += view.counts.extra;

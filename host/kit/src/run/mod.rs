@@ -189,7 +189,7 @@ impl<'a, T: Target> Run<'a, T> {
                 // A snapshot need not be sent as events.
                 if self.workers > 0 {
                     let mut moves = self.world.moves(before);
-                    moves.retain(|it| !self.anew.contains(&it.view));
+                    moves.retain(|change| !self.anew.contains(&change.view));
                     self.batches.push(Sent { from, moves });
                 }
                 for view in std::mem::take(&mut self.lost) {
@@ -440,7 +440,8 @@ impl<'a, T: Target> Run<'a, T> {
             "-- replaying {}",
             counted(entries.len(), "dead letter", "dead letters")
         ));
-        let (mut feed, mut sink) = (self.world.feed(), self.instance(None)?);
+        let mut feed = self.world.feed();
+        let mut sink = self.instance(None)?;
         let replayed =
             mz_sink_driver::replay(&mut feed, &mut sink, &self.config, 7, entries, false);
         let replayed = self.unless_stuck(replayed).await?;

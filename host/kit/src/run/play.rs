@@ -70,7 +70,9 @@ pub(crate) async fn play<T: Target>(
     if target.is_leased() {
         record.exempt = &[Fault::Late, Fault::Stale];
     }
-    let (mut notes, mut traceback, mut leftover) = (Vec::new(), Vec::new(), None);
+    let mut notes = Vec::new();
+    let mut traceback = Vec::new();
+    let mut leftover = None;
     let problem = match target.place(run).await {
         Err(reason) => Err(Problem::Unusable(reason)),
         Ok(place) => {

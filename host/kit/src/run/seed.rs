@@ -59,7 +59,8 @@ fn keys(scenario: &Scenario, view: &ViewSpec, never_deletes: bool) -> BTreeSet<K
 impl<T: Target> Run<'_, T> {
     /// Seeds the target, and returns the records whose markers can be read back.
     pub(super) async fn seed(&mut self) -> Result<Seeded, Problem> {
-        let (mut seeded, mut input) = (Seeded::new(), Vec::new());
+        let mut seeded = Seeded::new();
+        let mut input = Vec::new();
         if !self.target.features().seeds {
             return Ok(seeded);
         }
@@ -102,11 +103,13 @@ impl<T: Target> Run<'_, T> {
 
     async fn listed_markers(&self) -> Result<BTreeSet<String>, Problem> {
         let failed = |call| move |error| Problem::Ended(SessionError::of_sink(call, error));
-        let (views, mut sink) = (self.views().await?, self.instance(None)?);
+        let views = self.views().await?;
+        let mut sink = self.instance(None)?;
         sink.open(&views).await.map_err(failed("open"))?;
         let mut markers = BTreeSet::new();
         for view in (0..).take(views.len()) {
-            let (mut after, mut seen) = (None, BTreeSet::new());
+            let mut after = None;
+            let mut seen = BTreeSet::new();
             while let Some(page) = sink
                 .rows(view, after, PAGE)
                 .await

@@ -49,7 +49,8 @@ impl Sink for SlowStore {
         expected: Option<String>,
         next: String,
     ) -> Result<(), SinkError> {
-        let (inserted, (found, rows)) = (batch.info().rows, self.stored());
+        let inserted = batch.info().rows;
+        let (found, rows) = self.stored();
         if found != expected {
             return Err(SinkError::Conflict(found));
         }

@@ -35,10 +35,12 @@ pub(super) struct Worker {
 
 impl Worker {
     pub(super) fn start<T: Target>(run: &Run<'_, T>, sink: impl Sink, tap: Arc<Tap>) -> Self {
-        let (world, config) = (&run.world, run.config.clone());
+        let world = &run.world;
+        let config = run.config.clone();
         let (shutdown, asked) = watch::channel(false);
         let (told, news) = watch::channel(News::default());
-        let (teller, clock) = (tap.clone(), world.clone());
+        let teller = tap.clone();
+        let clock = world.clone();
         let feeds: Vec<_> = (0..config.connections()).map(|_| world.feed()).collect();
         let options = Options {
             session: config,

@@ -113,7 +113,8 @@ impl Scenario {
                 let (path, body) = rest
                     .split_once(' ')
                     .ok_or("expected item-error PATH BODY")?;
-                let (path, body) = (path.into(), body.trim().into());
+                let path = path.into();
+                let body = body.trim().into();
                 self.item_errors.push(ItemError { path, body });
             }
             "view" => {
@@ -285,7 +286,9 @@ fn view(text: &str) -> Parsed<ViewSpec> {
 
 /// The parts between commas, except for those in parentheses or quotes.
 fn parts(text: &str) -> Vec<&str> {
-    let (mut depth, mut from, mut parts) = (0, 0, Vec::new());
+    let mut depth = 0;
+    let mut from = 0;
+    let mut parts = Vec::new();
     let mut is_quoted = false;
     for (at, letter) in text.char_indices() {
         match letter {

@@ -59,7 +59,8 @@ impl fmt::Display for ViewSpec {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let columns: Vec<_> = self.columns.iter().map(Column::to_string).collect();
         let key = self.key.iter().map(|at| quoted(&self.columns[*at].name));
-        let (columns, key) = (columns.join(", "), key.collect::<Vec<_>>().join(", "));
+        let columns = columns.join(", ");
+        let key = key.collect::<Vec<_>>().join(", ");
         write!(f, "{} ({columns}) key ({key})", self.name)
     }
 }

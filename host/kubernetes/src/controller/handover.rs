@@ -48,7 +48,8 @@ mod tests {
 
     /// The first second at which the handover is overdue, with a drain timeout of 120 s.
     fn overdue_at(attempt: impl Fn(u64) -> (bool, bool)) -> Option<u64> {
-        let (mut handover, start) = (Handover::default(), Instant::now());
+        let mut handover = Handover::default();
+        let start = Instant::now();
         (0..1000).find(|second| {
             let (is_failing, has_claimed) = attempt(*second);
             let attempt = Attempt {

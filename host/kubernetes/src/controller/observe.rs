@@ -38,7 +38,7 @@ pub fn sink_status(record: &Record) -> Value {
     let failed = rollout.failed.as_ref().map(|(content, _)| *content);
     let content = rollout
         .started
-        .map(|it| it.content)
+        .map(|started| started.content)
         .or(failed)
         .unwrap_or_default();
     let status = Status::of(record);
@@ -66,7 +66,10 @@ impl Controller {
         self.polled = Instant::now();
         let is_alone = !self.has_successor();
         for (key, local) in &mut self.sinks {
-            let (Ok(name), Some(sink)) = (&local.admission, self.cluster.sinks.get(key)) else {
+            let Ok(name) = &local.admission else {
+                continue;
+            };
+            let Some(sink) = self.cluster.sinks.get(key) else {
                 continue;
             };
             let Some(record) = record(&self.fleet, name) else {
@@ -117,7 +120,8 @@ impl Controller {
                 let has_failed_twice = status.state == "failed"
                     && matches!(sink.status.state.as_deref(), Some("failed" | "rejected"));
                 has_taken_over = has_failed_twice || needs_no_predecessor(&record, &status);
-                let (attempt, limit) = (attempt(&record, &status), self.drain_timeout);
+                let attempt = attempt(&record, &status);
+                let limit = self.drain_timeout;
                 is_overdue = local.handover.is_overdue(attempt, limit, Instant::now());
                 let clean = |message: &str| self.assignment.without_paths(name, message);
                 let content = desired.as_ref().ok().copied();
@@ -158,20 +162,22 @@ impl Controller {
                 writes.push((key.clone(), urgency, write));
             }
         }
-        for (name, summary) in self.tenants.iter().filter(|_| is_current) {
-            let Some(tenant) = self.cluster.tenants.get(name) else {
-                continue;
-            };
-            let rejection = self.validation.tenants.get(name);
-            let status = tenant.status.next(
-                tenant.metadata.generation,
-                rejection.or(summary.conflict.as_ref()).cloned(),
-                (summary.namespaces.clone(), summary.sinks),
-                &now,
-            );
-            if status != tenant.status {
-                let write = StatusWrite::new(Kind::Tenant, &tenant.metadata, &status);
-                writes.push(((String::new(), name.clone()), Urgency::Transition, write));
+        if is_current {
+            for (name, summary) in self.tenants.iter() {
+                let Some(tenant) = self.cluster.tenants.get(name) else {
+                    continue;
+                };
+                let rejection = self.validation.tenants.get(name);
+                let status = tenant.status.next(
+                    tenant.metadata.generation,
+                    rejection.or(summary.conflict.as_ref()).cloned(),
+                    (summary.namespaces.clone(), summary.sinks),
+                    &now,
+                );
+                if status != tenant.status {
+                    let write = StatusWrite::new(Kind::Tenant, &tenant.metadata, &status);
+                    writes.push(((String::new(), name.clone()), Urgency::Transition, write));
+                }
             }
         }
         self.reporter.write(writes);
@@ -229,12 +235,13 @@ fn worker_state(
     desired: Option<u64>,
     clean: &dyn Fn(&str) -> String,
 ) -> WorkerState {
-    let (rollout, evidence) = (record.rollout(), Evidence::of(record));
+    let rollout = record.rollout();
+    let evidence = Evidence::of(record);
     let health = evidence.health(&evidence.verdict(), &record.audience());
     // The messages of the other states change with every row of a snapshot.
     let is_explained = matches!(health.state, "degraded" | "stuck" | "failed");
     let message = is_explained.then(|| clean(&health.reason.summary));
-    if let Some((content, problem)) = rollout.failed.filter(|it| Some(it.0) == desired) {
+    if let Some((content, problem)) = rollout.failed.filter(|failed| Some(failed.0) == desired) {
         *failed = Some(FailedVersion {
             content,
             message: clean(&problem.detail),
@@ -246,8 +253,10 @@ fn worker_state(
         state: status.state,
         is_ready: status.is_ready,
         has_frontier: status.frontier.is_some(),
-        stuck: status.stuck.map(|it| (it.code, clean(&it.text))),
-        last_error: status.last_error.map(|it| (it.code, clean(&it.text))),
+        stuck: status.stuck.map(|stuck| (stuck.code, clean(&stuck.text))),
+        last_error: status
+            .last_error
+            .map(|last_error| (last_error.code, clean(&last_error.text))),
         component: status.component,
         started: rollout.started.map(|started| started.content),
         failed: failed.clone(),

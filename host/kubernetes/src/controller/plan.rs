@@ -38,7 +38,7 @@ impl Controller {
             .cluster
             .tenants
             .iter()
-            .filter(|it| names.contains(it.0) || has_status_token(&it.1.spec))
+            .filter(|entry| names.contains(entry.0) || has_status_token(&entry.1.spec))
         {
             let mut used = BTreeSet::new();
             let document = documents::tenant(&tenant.spec, &assignment.root, secrets, &mut used);
@@ -46,7 +46,9 @@ impl Controller {
             let assigned = AssignedTenant {
                 document,
                 generation: tenant.metadata.generation,
-                secret_versions: versions.map(|it| it.resource_version.clone()).collect(),
+                secret_versions: versions
+                    .map(|metadata| metadata.resource_version.clone())
+                    .collect(),
             };
             assignment.tenants.insert(name.clone(), assigned);
             secret_keys.append(&mut used);
@@ -139,7 +141,8 @@ impl Controller {
                 failed: None,
             });
             if local.role != role {
-                (local.role, local.handover) = (role, Handover::default());
+                local.role = role;
+                local.handover = Handover::default();
                 local.reclaimed_after = None;
                 local.events.forget_status();
             }

@@ -81,7 +81,8 @@ fn errors(kind: &str, schema: &Value, value: &str, path: &str) -> Option<String>
         ));
     }
     // The length of the path keeps the variables of nested loops apart.
-    let (item, path_of_item) = (format!("i{}", path.len()), format!("{field}[]."));
+    let item = format!("i{}", path.len());
+    let path_of_item = format!("{field}[].");
     if let Some(items) = schema.get("items") {
         let inner = errors(kind, items, &item, &path_of_item)?;
         return Some(format!("{value}.map({item}, {inner}).join('')"));
@@ -91,8 +92,10 @@ fn errors(kind: &str, schema: &Value, value: &str, path: &str) -> Option<String>
         return Some(format!("{value}.map({item}, {inner}).join('')"));
     }
     let properties = schema["properties"].as_object()?;
-    let unlisted = UNLISTED.iter().filter(|it| (it.0, it.1) == (kind, path));
-    let unlisted = unlisted.flat_map(|it| it.2.iter().copied());
+    let unlisted = UNLISTED
+        .iter()
+        .filter(|entry| (entry.0, entry.1) == (kind, path));
+    let unlisted = unlisted.flat_map(|entry| entry.2.iter().copied());
     let mut known: Vec<_> = properties
         .keys()
         .map(String::as_str)
@@ -104,10 +107,11 @@ fn errors(kind: &str, schema: &Value, value: &str, path: &str) -> Option<String>
         known.join("', '")
     )];
     for name in known {
-        let (inner, path) = (format!("{value}.{name}"), format!("{path}{name}."));
+        let inner = format!("{value}.{name}");
+        let path = format!("{path}{name}.");
         if let Some(errors) = properties
             .get(name)
-            .and_then(|it| errors(kind, it, &inner, &path))
+            .and_then(|property| errors(kind, property, &inner, &path))
         {
             parts.push(format!("(has({inner}) ? {errors} : '')"));
         }

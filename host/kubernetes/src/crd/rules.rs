@@ -86,7 +86,8 @@ pub fn add_to_sink(spec: &mut Value) {
     }
     source["properties"]["query"]["minLength"] = 1.into();
 
-    let (min, max) = ("self.min_backoff", "self.max_backoff");
+    let min = "self.min_backoff";
+    let max = "self.max_backoff";
     let rule = format!(
         "!(has({min}) && has({max}) && {} && {}) || {} <= {}",
         is_simple(min),
@@ -119,7 +120,8 @@ pub fn add_to_sink(spec: &mut Value) {
             "must be greater than 0",
         );
     }
-    let (is_simple, value) = (is_simple("self"), parsed("self"));
+    let is_simple = is_simple("self");
+    let value = parsed("self");
     let at_least = format!("self != '0' && (!{is_simple} || {value} >= duration('1s'))");
     let schema = &mut sections["commit"]["properties"]["maintenance_interval"];
     require(schema, &at_least, "must be at least 1s");
@@ -130,7 +132,8 @@ pub fn add_to_sink(spec: &mut Value) {
 
 pub fn add_to_tenant(spec: &mut Value) {
     let store = |section: &str| format!("self.?{section}.?store.orValue('')");
-    let (checkpoints, letters) = (store("checkpoint"), store("dead_letter"));
+    let checkpoints = store("checkpoint");
+    let letters = store("dead_letter");
     for (rule, message) in [
         (
             format!("size({checkpoints}) > 0 && !{checkpoints}.startsWith('file:')"),

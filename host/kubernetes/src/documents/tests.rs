@@ -46,7 +46,9 @@ fn assign(mirror: &mut Mirror, of_tenant: Value, of_sink: Value) -> Assignment {
         "source": { "object": "materialize.acme.orders", "key": "id" },
         "state": "paused",
     });
-    let (root, secrets, mut used) = (mirror.root(), secrets("first"), BTreeSet::new());
+    let root = mirror.root();
+    let secrets = secrets("first");
+    let mut used = BTreeSet::new();
     let assigned_tenant = AssignedTenant {
         document: tenant(&with(tenant_spec, of_tenant), root, &secrets, &mut used),
         generation: 1,
@@ -338,7 +340,8 @@ fn a_private_ca_from_a_secret_becomes_the_sslrootcert_of_its_url() {
             "postgres": { "state": state },
             "checkpoint": { "store": "postgres:state" },
         });
-        let (root, mut used) = (Path::new("/m"), BTreeSet::new());
+        let root = Path::new("/m");
+        let mut used = BTreeSet::new();
         tenant(&spec.to_string(), root, &secrets(certificates), &mut used)
     };
     let convert = |state| convert_with("-----END CERTIFICATE-----", state);

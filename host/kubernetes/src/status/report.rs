@@ -89,7 +89,10 @@ impl SinkReport {
             Err(rejection) => return Some(rejection.clone()),
         };
         let worker = self.worker.as_ref()?;
-        let failed = worker.failed.as_ref().filter(|it| it.content == desired)?;
+        let failed = worker
+            .failed
+            .as_ref()
+            .filter(|failed| failed.content == desired)?;
         let reason = match worker.started {
             Some(started) if started != desired => Reason::UpdateFailed,
             None if failed.code == "config" => Reason::InvalidSpec,

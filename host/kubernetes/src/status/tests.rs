@@ -28,7 +28,8 @@ fn report(state: &str, started: Option<u64>, failure: Option<(&str, &str)>) -> S
 
 #[test]
 fn a_sink_is_ready_only_when_the_version_in_its_spec_delivers() {
-    let (config, outage) = (Some(("config", "why")), Some(("sink-retryable", "why")));
+    let config = Some(("config", "why"));
+    let outage = Some(("sink-retryable", "why"));
     for (state, started, failure, expected) in [
         ("running", Some(2), None, "running Accepted Ready"),
         ("running", Some(1), None, "running Accepted Updating"),
@@ -54,7 +55,8 @@ fn a_sink_is_ready_only_when_the_version_in_its_spec_delivers() {
         ("paused", None, None, "paused Accepted Paused"),
     ] {
         let status = SinkStatus::default().next(report(state, started, failure), "now");
-        let (accepted, ready) = (&status.conditions[0], &status.conditions[1]);
+        let accepted = &status.conditions[0];
+        let ready = &status.conditions[1];
         let state = status.state.as_deref().unwrap_or_default();
         assert_eq!(
             format!("{state} {} {}", accepted.reason, ready.reason),
@@ -91,7 +93,12 @@ fn long_messages_are_cut_between_characters() {
 /// The state, and each condition as `TYPE=STATUS/REASON`.
 fn summary(status: &SinkStatus) -> String {
     let conditions = status.conditions.iter();
-    let conditions = conditions.map(|it| format!("{}={}/{}", it.kind, it.status, it.reason));
+    let conditions = conditions.map(|condition| {
+        format!(
+            "{}={}/{}",
+            condition.kind, condition.status, condition.reason
+        )
+    });
     let words: Vec<_> = status.state.iter().cloned().chain(conditions).collect();
     words.join(" ")
 }
@@ -182,6 +189,7 @@ fn fields_that_an_older_crd_prunes_are_only_a_detail() {
     let mut stored = SinkStatus::default().next(counted(1), "now");
     let after = |stored: &SinkStatus| stored.difference(&stored.next(counted(2), "later"));
     assert_eq!(after(&stored), Some(Urgency::Transition));
-    (stored.lease, stored.dead_letters) = (None, None);
+    stored.lease = None;
+    stored.dead_letters = None;
     assert_eq!(after(&stored), Some(Urgency::Detail));
 }

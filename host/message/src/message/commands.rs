@@ -79,7 +79,8 @@ pub(super) enum Author {
 /// Splits `line` into unquoted words. Returns `None` unless each word is preceded by a space and
 /// quoted exactly as [`shell_word`] would quote it.
 pub(super) fn shell_words(line: &str) -> Option<Vec<String>> {
-    let (mut words, mut is_quoted) = (Vec::<String>::new(), false);
+    let mut words = Vec::<String>::new();
+    let mut is_quoted = false;
     let mut characters = line.chars();
     while let Some(character) = characters.next() {
         match character {
@@ -159,7 +160,8 @@ fn must_quote(code: &str, author: Author) -> bool {
 /// Wraps each command that `author` may not suggest in a [`quotation`]. These commands then stay
 /// inert even if the result is parsed again as the host's own text.
 pub(super) fn quote_refused(text: &str, author: Author) -> String {
-    let (mut result, mut rest) = (String::new(), text);
+    let mut result = String::new();
+    let mut rest = text;
     while let Some((before, after)) = rest.split_once('`') {
         let (code, next) = after.split_once('`').unwrap_or((after, ""));
         // Check the text outside backticks too, because a stray backtick can make a command appear

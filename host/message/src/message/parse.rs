@@ -133,7 +133,9 @@ pub(super) fn follows_statement(text: &str, start: usize) -> bool {
 
 /// Returns the offsets of the characters that are outside quotes and brackets.
 fn top_level(text: &str) -> impl Iterator<Item = usize> {
-    let (mut quote, mut depth, mut is_escaped) = (None, 0_usize, false);
+    let mut quote = None;
+    let mut depth = 0_usize;
+    let mut is_escaped = false;
     text.char_indices().filter_map(move |(at, c)| {
         let was_escaped = std::mem::take(&mut is_escaped);
         match (quote, c) {
@@ -200,7 +202,8 @@ fn is_name(c: char) -> bool {
 }
 
 fn parts(mut rest: &str, is_advice: bool, author: Author) -> Vec<Part> {
-    let (mut parts, mut plain) = (Vec::new(), String::new());
+    let mut parts = Vec::new();
+    let mut plain = String::new();
     while let Some(first) = rest.chars().next() {
         let found = match first {
             '`' => code_span(rest, is_advice, author),
@@ -220,7 +223,11 @@ fn parts(mut rest: &str, is_advice: bool, author: Author) -> Vec<Part> {
         }
         // Treat double-quoted text and unrecognized code spans as plain text. They hold values or
         // names from the target, which must not be parsed as settings.
-        let closed = rest.get(1..).filter(|_| "`\"".contains(first));
+        let closed = if "`\"".contains(first) {
+            rest.get(1..)
+        } else {
+            None
+        };
         let closed = closed.and_then(|after| after.find(first));
         // Do not skip quoted text that contains a backtick. Its opening quote may be unpaired, and
         // skipping one backtick would mispair all later ones.
@@ -286,7 +293,10 @@ fn code_span(whole: &str, is_advice: bool, author: Author) -> Option<(Part, usiz
     // `status`.
     let is_name =
         !code.starts_with(PROGRAM) && (!is_advice || ["check", "logs", "status"].contains(&code));
-    if let Some(command) = commands::accepted(code, author).filter(|_| !is_other && !is_name) {
+    if let Some(command) = commands::accepted(code, author)
+        && !is_other
+        && !is_name
+    {
         return Some((command, length));
     }
     let (key, value, _) = assignment(code).filter(|found| found.2 == code.len())?;

@@ -184,7 +184,11 @@ impl Audience {
         let restart = remedy
             .iter()
             .position(|part| matches!(part, Part::Restart(_)));
-        let restart = restart.filter(|_| self.restarts || self.form == Form::Library);
+        let restart = if self.restarts || self.form == Form::Library {
+            restart
+        } else {
+            None
+        };
         &remedy[..restart.unwrap_or(remedy.len())]
     }
 }

@@ -28,7 +28,8 @@ pub fn quote_responses(message: &str, responses: impl Iterator<Item = String>) -
         return message.into();
     }
     let remedy_start = advice_start(message).unwrap_or(message.len());
-    let (mut result, mut end) = (String::new(), 0);
+    let mut result = String::new();
+    let mut end = 0;
     for range in copied_ranges(message, responses) {
         let passage = &message[range.clone()];
         result += &message[end..range.start];

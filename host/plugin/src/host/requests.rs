@@ -142,7 +142,8 @@ struct Audit {
 
 impl Audit {
     fn fail(&mut self, id: RequestId, cause: Cause) {
-        self.failures.retain(|it| it.id.content != id.content);
+        self.failures
+            .retain(|failure| failure.id.content != id.content);
         if self.failures.len() < MAX_FAILURES {
             self.failures.push(FailedRequest {
                 id,
@@ -210,7 +211,13 @@ impl Requests {
     pub(crate) fn hazard(&self) -> Option<(Hazard, String)> {
         let audit = lock(&self.0);
         let cause = match audit.open {
-            0 => audit.failures.iter().rfind(|it| !it.id.is_read)?.cause,
+            0 => {
+                audit
+                    .failures
+                    .iter()
+                    .rfind(|failure| !failure.id.is_read)?
+                    .cause
+            }
             _ => Cause::Dropped,
         };
         let outcome = match cause {

@@ -121,7 +121,8 @@ impl Responses {
     /// Records an error response.
     pub fn failed(&self, key: Option<u64>, response: TargetResponse) {
         let mut log = lock(&self.0);
-        log.entries.retain(|it| key.is_none() || it.key != key);
+        log.entries
+            .retain(|entry| key.is_none() || entry.key != key);
         if log.entries.len() == MAX_RESPONSES {
             log.entries.remove(0);
         }
@@ -138,7 +139,8 @@ impl Responses {
     /// Records that the request with this number has succeeded.
     pub fn succeeded(&self, number: u64, key: Option<u64>) {
         let mut log = lock(&self.0);
-        log.entries.retain(|it| key.is_none() || it.key != key);
+        log.entries
+            .retain(|entry| key.is_none() || entry.key != key);
         for entry in &mut log.entries {
             entry.is_handled |= number > entry.started;
         }
@@ -168,11 +170,11 @@ impl Responses {
     pub(crate) fn cause_of(&self, failure: &Failure, trace: &str) -> Option<TargetResponse> {
         let log = lock(&self.0);
         let latest = || log.entries.iter().rev();
-        let named = || latest().filter(|it| it.response.is_named_by(failure, trace));
-        let found = (named().find(|it| !it.is_handled))
+        let named = || latest().filter(|entry| entry.response.is_named_by(failure, trace));
+        let found = (named().find(|entry| !entry.is_handled))
             .or_else(|| named().next())
-            .or_else(|| latest().find(|it| !it.is_handled));
-        found.map(|it| it.response.clone())
+            .or_else(|| latest().find(|entry| !entry.is_handled));
+        found.map(|entry| entry.response.clone())
     }
 }
 
@@ -191,7 +193,9 @@ mod tests {
             message: message.into(),
             retry_after_ms: None,
         };
-        responses.cause_of(&failure, "").map(|it| it.body)
+        responses
+            .cause_of(&failure, "")
+            .map(|response| response.body)
     }
 
     #[test]
@@ -221,7 +225,8 @@ mod tests {
     #[test]
     fn a_request_that_was_already_in_flight_does_not_hide_an_error() {
         let responses = Responses::default();
-        let (_, second) = (responses.start(), responses.start());
+        responses.start();
+        let second = responses.start();
         responses.failed(Some(1), response(1, 422));
         responses.succeeded(second, Some(2));
         assert_eq!(cause(&responses, "failed").as_deref(), Some("1"));

@@ -96,7 +96,8 @@ impl WasiTable {
     }
 
     fn charge(&mut self, account: &Account) -> Result<(), Exceeded> {
-        let (mut live, mut bytes) = (0, 0);
+        let mut live = 0;
+        let mut bytes = 0;
         for resource in self.resources.iter_mut() {
             live += 1;
             bytes += (self.weigher)(resource);

@@ -60,7 +60,8 @@ impl RequiredColumns {
         if violations.is_empty() {
             return (chunk, violations);
         }
-        let (mut kept, mut start) = (chunk.empty_like(), 0);
+        let mut kept = chunk.empty_like();
+        let mut start = 0;
         for end in violations.iter().map(|(row, _)| *row).chain([chunk.rows()]) {
             kept.extend_from(&chunk, start..end);
             start = end + 1;

@@ -288,7 +288,8 @@ impl State {
             let rows = earlier + lent.refused.rows() + 1;
             usage.check(Limit::RejectRows, rows, limits.reject_rows)?;
         }
-        let (category, message) = (clean(category, CATEGORY), clean(message, MESSAGE));
+        let category = clean(category, CATEGORY);
+        let message = clean(message, MESSAGE);
         let message = responses.quote_in(&message);
         let server_message = server_message.map(|text| clean(text, MESSAGE));
         let rejected = lent.rows.reject_with_server_message(
@@ -319,8 +320,14 @@ impl State {
 
 impl changes::Host for State {
     fn value_types(&mut self, view: u32) -> wasmtime::Result<Option<Vec<changes::ValueType>>> {
-        let typed = self.views.get(view as usize).filter(|it| it.is_typed());
-        Ok(typed.map(|it| it.view().columns.iter().map(convert::value_type).collect()))
+        let typed = self.views.get(view as usize).filter(|view| view.is_typed());
+        Ok(typed.map(|view| {
+            view.view()
+                .columns
+                .iter()
+                .map(convert::value_type)
+                .collect()
+        }))
     }
 }
 

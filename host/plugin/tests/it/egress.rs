@@ -227,8 +227,8 @@ async fn a_handshake_takes_the_route_of_a_request_and_sends_none() {
     let folder = tempfile::tempdir().unwrap();
     let (port, files) = server(&folder).await;
     let (url, seen) = proxy(port).await;
-    let urls =
-        ["http://remote", "https://remote", "https://a"].map(|it| format!("{it}.test:{port}"));
+    let urls = ["http://remote", "https://remote", "https://a"]
+        .map(|origin| format!("{origin}.test:{port}"));
     let mut tls = TlsSettings::default();
     tls.add("grant", &urls[1], files).unwrap();
     let grants = urls.each_ref().map(|url| HttpGrant::to(url));

@@ -55,7 +55,8 @@ async fn an_instance_without_a_place_fails_until_another_ends() {
 async fn identical_components_share_code_while_in_use_but_no_memory() {
     let engine = engine(2);
     let uncompiled = engine.without_compiler();
-    let mut sinks = [&engine, &uncompiled].map(|it| LEAVES_A_TRACE.sink_in(it, Limits::default()));
+    let mut sinks =
+        [&engine, &uncompiled].map(|engine| LEAVES_A_TRACE.sink_in(engine, Limits::default()));
     for sink in &mut sinks {
         sink.open(&[view()]).await.expect("open");
         let write = sink.write(Rows::of(&[1]), None, "next".to_owned());

@@ -211,7 +211,8 @@ async fn a_flood_of_log_lines_is_cut_and_every_line_is_accounted_for_when_the_si
     assert_eq!(written, Ok(()));
     drop(sink);
 
-    let (mut shown, mut dropped) = (0, 0);
+    let mut shown = 0;
+    let mut dropped = 0;
     for line in lines.take() {
         if line["target"] == "sink" && line["level"] == "INFO" {
             shown += 1;
@@ -362,7 +363,9 @@ impl BatchRows for OneChunk {
 fn recorded() -> (View, Chunk) {
     let path = workspace().join("conformance/fixtures/recordings/wire/type_formats.jsonl");
     let text = std::fs::read_to_string(path).expect("the recording");
-    let (mut names, mut rows, mut columns) = (Vec::new(), Vec::new(), Vec::new());
+    let mut names = Vec::new();
+    let mut rows = Vec::new();
+    let mut columns = Vec::new();
     for line in text.lines() {
         let message: Value = serde_json::from_str(line).expect("a message");
         if let (Some(described), true) = (message["RowDescription"].as_array(), names.is_empty()) {

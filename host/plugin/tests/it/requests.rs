@@ -109,7 +109,8 @@ async fn a_placeholder_is_replaced_in_basic_authentication_and_never_in_a_url() 
         let headers = json!([["authorization", basic(password)]]);
         let request = json!({ "method": "GET", "url": format!("{url}{path}"), "headers": headers });
         let config = json!({ "behaviour": "send-http-types", "requests": [request] });
-        let (mut sink, script) = (wasi::sink(client, &config), Arc::<Script>::default());
+        let mut sink = wasi::sink(client, &config);
+        let script = Arc::<Script>::default();
         sink.interpose(script.clone());
         let (seen, (head, _)) = tokio::join!(wasi::seen(&mut sink), receive(&listener, true));
         assert!(head.starts_with(&format!("GET {path} ")), "{head}");

@@ -162,7 +162,8 @@ async fn the_guest_gets_a_code_and_the_operator_the_reason() {
     ] {
         let (_silent, url, client) = server(options()).await;
         let mut request = request;
-        (request["method"], request["url"]) = ("POST".into(), url.into());
+        request["method"] = "POST".into();
+        request["url"] = url.into();
         let config = json!({ "behaviour": "send", "requests": [request] });
         let message = permanent(&mut sink(client, &config)).await.message;
         assert!(

@@ -67,10 +67,8 @@ fn splice(text: &str, start: &str, end: &str, replacement: &str) -> String {
 
 fn configuration(text: &str, views: &[SourceView]) -> String {
     let source = |view: &SourceView| {
-        let (object, key) = (
-            toml::Value::from(&*view.object),
-            toml::Value::from(view.key.clone()),
-        );
+        let object = toml::Value::from(&*view.object);
+        let key = toml::Value::from(view.key.clone());
         [format!("object = {object}"), format!("key = {key}")]
     };
     let source = match views {
@@ -186,7 +184,8 @@ fn javascript_test(text: &str, view: &SourceView) -> String {
         by_column(view, "", |column| column.shape.clone()),
         by_column(view, "", |column| column.example.clone()),
     );
-    let (name, key) = (javascript(&*view.name), javascript(view.key.clone()));
+    let name = javascript(&*view.name);
+    let key = javascript(view.key.clone());
     let views =
         format!("views: [{{ name: {name}, key: {key}, columns }}],\n    typedValues: true,");
     let assertion = "assert.ok(JSON.parse(requests[0].text));";

@@ -83,7 +83,8 @@ impl Imports {
 }
 
 pub(super) fn sink(text: &str, views: &[SourceView]) -> String {
-    let (names, mut imports) = (type_names(views), Imports::default());
+    let names = type_names(views);
+    let mut imports = Imports::default();
     let named = || views.iter().zip(&names);
     let types: String = named()
         .map(|(view, name)| imports.typed_dict(name, view))

@@ -58,7 +58,8 @@ fn field(column: &SourceColumn, taken: &mut Vec<String>) -> String {
 
 pub(super) fn sink(text: &str, views: &[SourceView]) -> String {
     let names = type_names(views);
-    let (mut structs, mut entries) = (String::new(), Vec::new());
+    let mut structs = String::new();
+    let mut entries = Vec::new();
     for (view, name) in views.iter().zip(&names) {
         let mut taken = Vec::new();
         let fields: String = view
@@ -76,7 +77,8 @@ pub(super) fn sink(text: &str, views: &[SourceView]) -> String {
         [name] => format!("{name}::declaration()"),
         _ => format!("{{ {} }}", entries.join(", ")),
     };
-    let (import, settings) = ("use mz_sink_guest::documents", "/// The settings in");
+    let import = "use mz_sink_guest::documents";
+    let settings = "/// The settings in";
     text.replace(
         import,
         &format!("use mz_sink_guest::columns::Columns;\n{import}"),

@@ -302,7 +302,8 @@ async fn a_server_that_nobody_vouches_for_is_not_asked() {
 #[ignore = "needs docker-registry"]
 async fn with_a_key_only_what_it_has_signed_is_fetched() {
     let (registry, options) = pushed().await;
-    let (owner, other) = (Signer::new().unwrap(), Signer::new().unwrap());
+    let owner = Signer::new().unwrap();
+    let other = Signer::new().unwrap();
     let with = |signer: &Signer| Options {
         public_key: Some(PublicKey::from_pem(signer.public_key().as_bytes()).unwrap()),
         ..options.clone()
@@ -363,7 +364,8 @@ async fn with_a_key_only_what_it_has_signed_is_fetched() {
 async fn a_signature_that_is_listed_without_its_type_is_verified() {
     for listed in [Some("application/vnd.oci.empty.v1+json"), None] {
         let (registry, options) = pushed().await;
-        let (owner, other) = (Signer::new().unwrap(), Signer::new().unwrap());
+        let owner = Signer::new().unwrap();
+        let other = Signer::new().unwrap();
         let list = registry.sign(NAME, &options.digest, &owner).await.unwrap();
         let mut list: serde_json::Value = serde_json::from_str(&list).unwrap();
         let entry = list["manifests"][0].as_object_mut().unwrap();

@@ -72,9 +72,12 @@ impl ViewReplay {
     /// from the target. A repair knows only the new spelling, but the target may have derived the
     /// row's id from either spelling.
     pub(super) fn delete_old_spelling(&mut self, entry: &Entry) {
-        if let Some([old, _]) = spellings(&self.view, entry).filter(|_| entry.category == WRONG) {
+        if let Some([old, _]) = spellings(&self.view, entry)
+            && entry.category == WRONG
+        {
             let texts = self.view.key_names().into_iter().zip(old).collect();
-            let (rows, envelope) = (&mut self.rows, Envelope::Upsert);
+            let rows = &mut self.rows;
+            let envelope = Envelope::Upsert;
             // This cannot fail, because the preceding delete had the same columns.
             let _ = kept::push(rows, &self.view, envelope, &texts, self.last, "delete");
         }

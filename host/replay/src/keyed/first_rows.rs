@@ -84,7 +84,8 @@ impl ViewReplay {
             let Some(texts) = texts else { continue };
             let names = self.view.columns.iter().map(|column| column.name.clone());
             let texts = BTreeMap::from_iter(names.zip(texts));
-            let (rows, view) = (&mut self.rows, &self.view);
+            let rows = &mut self.rows;
+            let view = &self.view;
             if kept::push(rows, view, Envelope::Upsert, &texts, self.last, "upsert").is_ok() {
                 self.stays.remove(&key);
             }

@@ -188,10 +188,12 @@ fn a_rejected_row_that_has_left_the_view_stays_if_the_target_keeps_deleted_rows(
         let mut read = committed(100, None, |committed| {
             ViewRead::new(committed, 0, config, entries.clone(), options).unwrap()
         });
-        let (mut kind, mut as_of) = ("mz_state", 98);
+        let mut kind = "mz_state";
+        let mut as_of = 98;
         if let Step::Page(_) = read.start().unwrap() {
             read.handle_page(Some(("[]".into(), None))).unwrap();
-            (kind, as_of) = ("mz_diff", 99);
+            kind = "mz_diff";
+            as_of = 99;
         }
         let names = ["mz_timestamp", "mz_progressed", kind, "id", "name"].map(String::from);
         read.handle_columns(&names, 0).unwrap();

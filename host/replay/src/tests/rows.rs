@@ -25,7 +25,8 @@ pub(crate) fn progress(time: Timestamp) -> Row {
 }
 
 pub(crate) fn change(time: Timestamp, key: i64, name: &str) -> Row {
-    let (time, key) = (time.to_string(), key.to_string());
+    let time = time.to_string();
+    let key = key.to_string();
     row([
         Some(&time),
         Some("f"),
@@ -36,12 +37,14 @@ pub(crate) fn change(time: Timestamp, key: i64, name: &str) -> Row {
 }
 
 pub(crate) fn deletion(time: Timestamp, key: i64) -> Row {
-    let (time, key) = (time.to_string(), key.to_string());
+    let time = time.to_string();
+    let key = key.to_string();
     row([Some(&time), Some("f"), Some("delete"), Some(&key), None])
 }
 
 pub(crate) fn violation(time: Timestamp, key: i64) -> Row {
-    let (time, key) = (time.to_string(), key.to_string());
+    let time = time.to_string();
+    let key = key.to_string();
     let state = Some("key_violation");
     row([Some(&time), Some("f"), state, Some(&key), None])
 }

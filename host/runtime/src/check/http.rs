@@ -19,7 +19,8 @@ pub(super) async fn check(
     client: &HttpClient,
     report: &mut Report,
 ) -> Result<(), Failure> {
-    let (config, imports) = (&deployment.config, &deployment.inspection.imports);
+    let config = &deployment.config;
+    let imports = &deployment.inspection.imports;
     if !imports.iter().any(|import| HttpClient::provides(import)) {
         return Ok(());
     }
@@ -96,7 +97,11 @@ fn servers_in(setting: &Value) -> Vec<Url> {
 /// Returns the origin of `url`, or `None` if the URL is invalid or its host is a template.
 pub(crate) fn server(url: &str) -> Option<Url> {
     let origin = parse_url(url).ok()?.origin().ascii_serialization();
-    parse_url(&origin).ok().filter(|_| !origin.contains('{'))
+    if origin.contains('{') {
+        None
+    } else {
+        parse_url(&origin).ok()
+    }
 }
 
 #[cfg(test)]
@@ -107,7 +112,8 @@ mod tests {
 
     #[test]
     fn only_a_server_that_every_row_needs_is_an_error() {
-        let (a, b) = ("http://a.test/x", "http://b.test/y");
+        let a = "http://a.test/x";
+        let b = "http://b.test/y";
         let main = || (Some(a.to_owned()), Level::Error);
         let optional = |url: &str| (Some(url.to_owned()), Level::Warning);
         let template = json!({ "url": "http://{{row.host}}/" });

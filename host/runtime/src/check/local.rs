@@ -62,7 +62,8 @@ pub(super) async fn ledger(deployment: &Deployment) -> Result<Finding, Failure> 
 
 /// Checks the dead-letter file without changing it, or its folder if it does not exist yet.
 fn writable(path: &Path, config: &Config) -> Finding {
-    let (check, shown) = ("dead-letters", path.display().to_string());
+    let check = "dead-letters";
+    let shown = path.display().to_string();
     if !path.exists() {
         let parent = path.parent().filter(|parent| *parent != Path::new(""));
         let found = folder(check, parent.unwrap_or(Path::new(".")), config);
@@ -83,7 +84,10 @@ fn folder(check: &'static str, folder: &Path, config: &Config) -> Finding {
     let nearest = folder
         .ancestors()
         .find(|path| path.symlink_metadata().is_ok());
-    let folder = nearest.filter(|_| config.is_served()).unwrap_or(folder);
+    let folder = match nearest {
+        Some(nearest) if config.is_served() => nearest,
+        _ => folder,
+    };
     access(check, folder, tempfile::tempfile_in(folder))
 }
 

@@ -71,7 +71,8 @@ pub async fn run(
         });
     }
     report.extend(verify::check(deployment, total))?;
-    let (of_target, unresolved) = (["target", "checkpoint"], "the views could not be resolved");
+    let of_target = ["target", "checkpoint"];
+    let unresolved = "the views could not be resolved";
     let mut resumes = None;
     if options.skip_target {
         report.skipped(&of_target, "disabled by a command-line option")?;
@@ -94,8 +95,9 @@ pub async fn next_start(
     stored: &Checkpoint,
     is_ledger_valid: bool,
 ) -> Result<Recovery, SessionError> {
-    let (mut source, session, spec) =
-        (deployment.source(), deployment.session(), deployment.spec());
+    let mut source = deployment.source();
+    let session = deployment.session();
+    let spec = deployment.spec();
     let (objects, views) = look_up::views(&mut source, &spec.object_names()?, &session).await?;
     source.disconnect().await;
     let views = EarlierKey::Recorded(&stored.views).apply(&objects, &session, &views);
@@ -117,18 +119,17 @@ pub async fn effect_of_new_query(
     proposed: &Deployment,
 ) -> Result<String, SessionError> {
     let describe = async |deployment: &Deployment| {
-        let (mut source, names) = (current.source(), deployment.spec().object_names()?);
+        let mut source = current.source();
+        let names = deployment.spec().object_names()?;
         let found = look_up::views(&mut source, &names, &deployment.session()).await;
         source.disconnect().await;
         found
     };
-    let ((former, former_views), (objects, views)) =
-        (describe(current).await?, describe(proposed).await?);
-    let (spec, session, envelope) = (
-        proposed.spec(),
-        proposed.session(),
-        current.session().envelope,
-    );
+    let (former, former_views) = describe(current).await?;
+    let (objects, views) = describe(proposed).await?;
+    let spec = proposed.spec();
+    let session = proposed.session();
+    let envelope = current.session().envelope;
     let identities = former.iter().zip(&former_views);
     let identities = identities.map(|(found, view)| found.object.identity(view, envelope));
     let forecast = Forecast::new(&spec, &session, &objects);

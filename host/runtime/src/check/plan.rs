@@ -36,7 +36,9 @@ pub(super) async fn check(
     view: &View,
     no_data: bool,
 ) -> (Vec<Finding>, Option<Size>) {
-    let (name, session, spec) = (object.name(), forecast.config, forecast.spec);
+    let name = object.name();
+    let session = forecast.config;
+    let spec = forecast.spec;
     if no_data {
         let skipped = Finding::skipped(CHECK, &name, "disabled by a command-line option");
         return (vec![skipped], None);
@@ -50,7 +52,11 @@ pub(super) async fn check(
             let plan = SnapshotPlan::new(size, result_limit, Some(budget), session);
             let relation = Relation::new(object, view, session);
             let planner = RangePlanner::new(&relation, size, plan.slices, None);
-            let planner = planner.filter(|_| !object.has_own_timeline);
+            let planner = if object.has_own_timeline {
+                None
+            } else {
+                planner
+            };
             let ranges = timeout(SCAN_TIMEOUT, plan_ranges(source, planner)).await;
             if ranges.is_err() {
                 abandon_query(source, session).await;
@@ -80,7 +86,8 @@ pub(super) async fn check(
 pub(crate) async fn is_large(source: &mut Materialize, object: &Object, config: &Config) -> bool {
     let mut session =
         SessionConfig::new(String::new(), String::new(), Vec::new(), Envelope::Upsert);
-    (session.guarantee, session.spill_bytes) = (Guarantee::Transactional, config.buffer.spill);
+    session.guarantee = Guarantee::Transactional;
+    session.spill_bytes = config.buffer.spill;
     let budget = config.source_settings().memory_budget;
     let is_sliced = |(size, limit)| SnapshotPlan::new(size, limit, budget, &session).slices > 1;
     !object.has_own_timeline

@@ -74,7 +74,8 @@ pub(super) async fn check(
                 continue;
             }
         };
-        let (object, kind) = (found.object.clone(), found.kind.clone());
+        let object = found.object.clone();
+        let kind = found.kind.clone();
         let text = format!(
             "{}, {}",
             kind.to_lowercase(),
@@ -182,7 +183,8 @@ pub(super) async fn probe_subscriptions(
     report: &mut Report,
 ) -> Result<(), Failure> {
     for (found, view) in forecast.objects.iter().zip(views) {
-        let (object, session) = (&found.object, forecast.config);
+        let object = &found.object;
+        let session = forecast.config;
         let key: &[String] = match session.envelope {
             Envelope::Upsert => &view.key_names(),
             Envelope::Diff => &[],

@@ -44,7 +44,8 @@ pub(super) async fn check(
     let is_leased = deployment.mode.is_leased();
     let other_rows = match &opened {
         Ok(stored) if diagnosed.is_ok() => {
-            let (policy, stored) = (&forecast.spec.settings().schema, stored.as_deref());
+            let policy = &forecast.spec.settings().schema;
+            let stored = stored.as_deref();
             refusals(&mut sink, policy, views, stored, stored, false).await
         }
         _ => Ok(Vec::new()),

@@ -92,7 +92,8 @@ async fn identify(
     config: &Config,
 ) -> Result<(Deployment, bool), Failure> {
     let deployment = Deployment::load(&component?, config.clone(), None).await?;
-    let (mut source, mut sink) = (deployment.source(), deployment.sink()?);
+    let mut source = deployment.source();
+    let mut sink = deployment.sink()?;
     let session = deployment.session();
     let standing = mz_sink_driver::standing(&mut source, &mut sink, &session);
     let standing = tokio::time::timeout(LOCATE_TIMEOUT, standing).await;
@@ -194,7 +195,10 @@ pub fn other_partitions(located: &Config) -> Result<Vec<(String, usize)>, Failur
 pub fn admit_removal(state: &State, has_checkpoint: bool) -> Result<(), Failure> {
     let allowed = state.allows(Intent::Remove);
     allowed.map_err(|error| checkpoint_ops::session_failure(&error))?;
-    let Some(place) = state.original_checkpoint().filter(|_| !has_checkpoint) else {
+    if has_checkpoint {
+        return Ok(());
+    }
+    let Some(place) = state.original_checkpoint() else {
         return Ok(());
     };
     let problem = format!("this sink's checkpoint is in {place}, so nothing was removed");

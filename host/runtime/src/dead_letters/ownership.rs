@@ -100,7 +100,8 @@ pub(crate) fn set_stamp(
     stamp: &Stamp,
 ) -> Result<(), SessionError> {
     let encode = |stamp: &Stamp| serde_json::json!(stamp).to_string();
-    let (found, stamp) = (found.map(encode), encode(stamp));
+    let found = found.map(encode);
+    let stamp = encode(stamp);
     let set = |table: &mut DeadLetterTable| table.set_stamp(found.as_deref(), &stamp);
     match (in_table(config, &config.sink_id, set)?, stamp_file(config)) {
         (None, Some(file)) => record::replace(&file, stamp.as_bytes()).map_err(unusable),

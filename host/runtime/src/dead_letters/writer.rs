@@ -43,8 +43,14 @@ impl WorkerDeadLetters {
         // this worker fails without fencing a worker that is already running.
         let own = state.config().dead_letter.path.filter(|path| path.exists());
         let named = config.dead_letter.path.clone();
-        let file = own.or(named.filter(|_| !config.has_default_dead_letters()));
-        if let Some(path) = file.filter(|_| !state.is_borrowed()) {
+        let file = if config.has_default_dead_letters() {
+            own
+        } else {
+            own.or(named)
+        };
+        if let Some(path) = file
+            && !state.is_borrowed()
+        {
             FileDeadLetters::open(&path, limit, log.clone())
                 .map_err(|error| config.wrong("dead_letter.path", error))?;
         }

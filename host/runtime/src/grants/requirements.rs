@@ -36,14 +36,17 @@ pub(super) struct HttpAccess {
 }
 
 pub(super) fn of(deployment: &Deployment) -> Vec<Requirement> {
-    let (inspection, settings) = (&deployment.inspection, &deployment.config.sink);
+    let inspection = &deployment.inspection;
+    let settings = &deployment.config.sink;
     let mut requirements = declared(&inspection.config_schema, settings);
     if let Some(name) = builtin(inspection) {
         requirements.extend(of_builtin(name, settings));
     }
     // A component that declares nothing probably sends its rows to `url`, but need not.
-    let (url, grants) = (settings["url"].as_str(), &deployment.config.grants.http);
-    if let Some(url) = url.and_then(server).filter(|_| requirements.is_empty())
+    let url = settings["url"].as_str();
+    let grants = &deployment.config.grants.http;
+    if let Some(url) = url.and_then(server)
+        && requirements.is_empty()
         && (grants.iter()).all(|grant| server(&grant.url).as_ref() != Some(&url))
     {
         let target = http("POST", url.as_str(), true, Vec::new());
@@ -80,7 +83,8 @@ pub(super) fn declared(schema: &str, settings: &Value) -> Vec<Requirement> {
         settings[name].as_str().or(default.as_str())
     };
     let requirements = properties.filter_map(|(name, property)| {
-        let (value, grant) = (setting(name)?, &property["mz:grant"]);
+        let value = setting(name)?;
+        let grant = &property["mz:grant"];
         if grant.is_object() {
             return required(name, exact_request(grant, value, setting), Level::Error);
         }

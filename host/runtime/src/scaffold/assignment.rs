@@ -21,7 +21,8 @@ impl Assignment {
     /// Parses `KEY=VALUE`. Parts of the key may be quoted, `a[0]` means `a.0`, and `=` may have
     /// spaces around it as in TOML.
     pub(super) fn parse(argument: &str) -> Option<Self> {
-        let (mut key, mut is_quoted) = (vec![String::new()], false);
+        let mut key = vec![String::new()];
+        let mut is_quoted = false;
         for (at, c) in argument.char_indices() {
             match c {
                 '"' => is_quoted = !is_quoted,
@@ -30,7 +31,8 @@ impl Assignment {
                 ']' => {}
                 ' ' if argument[at..].trim_start().starts_with('=') => {}
                 '=' if key.len() <= MAX_DEPTH && !key.contains(&String::new()) => {
-                    let (name, text) = (&argument[..at], &argument[at + 1..]);
+                    let name = &argument[..at];
+                    let text = &argument[at + 1..];
                     // Trim the value only in the form `key = value`. In `key= value`, the space is
                     // part of the string.
                     let text = if name.ends_with(' ') {

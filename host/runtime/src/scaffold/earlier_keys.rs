@@ -53,7 +53,8 @@ impl Request<'_> {
         let config = self.configure(&scaffold, inspection, false)?.1.config;
         let names = config.source.views().into_iter().zip(&views);
         let names = names.map(|(own, view)| own.name.unwrap_or_else(|| view.full_name[2].clone()));
-        let (names, id) = (Vec::from_iter(names), config.sink_id.clone());
+        let names = Vec::from_iter(names);
+        let id = config.sink_id.clone();
         let stored = self.read_checkpoint(config).await?;
         // The worker reports a damaged checkpoint.
         let stored = stored.and_then(|text| Checkpoint::parse(&text, &id).ok());

@@ -85,7 +85,8 @@ impl Request<'_> {
         config: &Config,
         objects: &[ObjectRef],
     ) -> Result<Vec<(SourceObject, Hex<8>)>, Failure> {
-        let (namespace, recorded) = (catalog.namespace().await?, state::resolutions(config));
+        let namespace = catalog.namespace().await?;
+        let recorded = state::resolutions(config);
         let name = |object| self.name(object, &namespace, config, &recorded);
         let mut names: Vec<_> = objects.iter().map(name).collect();
         let references = |names: &[Name<'_>]| Vec::from_iter(names.iter().map(Name::reference));
@@ -181,7 +182,8 @@ impl Request<'_> {
             Some(_) if !self.overrides.sets("sink") => None,
             _ => Some(inspect(self.component, config).await.ok()?),
         };
-        let (first, inspection) = (names.first()?, inspection.as_ref());
+        let first = names.first()?;
+        let inspection = inspection.as_ref();
         let alternatives = match &first.earlier {
             Some(earlier) => vec![earlier.full_name.clone()],
             None => first.alternatives(found.first()?),
@@ -231,7 +233,8 @@ impl Request<'_> {
             .builtin()
             .is_some_and(|builtin| builtin.name != "postgres")
         {
-            let (mut source, session) = (deployment.source(), deployment.session());
+            let mut source = deployment.source();
+            let session = deployment.session();
             let standing = mz_sink_driver::standing(&mut source, &mut sink, &session).await;
             return Ok(standing
                 .map_err(|error| Failure::of_session(&error))?

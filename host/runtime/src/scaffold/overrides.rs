@@ -85,7 +85,8 @@ impl SecretFlag {
     /// Allows the secret to be sent to `targets`, unless it already has `hosts` or is one that the
     /// host itself uses.
     fn bind(&self, document: &mut Document, targets: &[String]) -> Result<(), Message> {
-        let (name, flag) = (self.name.as_str(), self.flag());
+        let name = self.name.as_str();
+        let flag = self.flag();
         let key = ["secrets", name, "hosts"];
         let mut sections = HOST_SECTIONS
             .iter()

@@ -106,7 +106,8 @@ impl SourceObject {
         let Ok(options) = connect_options(config) else {
             return false;
         };
-        let (mut source, mut is_large) = (Materialize::new(options, None), false);
+        let mut source = Materialize::new(options, None);
+        let mut is_large = false;
         if look_up::connect(&mut source, config.materialize.cluster.as_deref())
             .await
             .is_ok()
@@ -189,7 +190,8 @@ impl SourceObject {
     /// The error for an object without a proved key. `is_one_of_many` says that the sink has other
     /// views, and `takes_no_key` that it can deliver a view without a key.
     pub(super) fn no_key(&self, is_one_of_many: bool, takes_no_key: bool) -> Failure {
-        let (columns, name) = (self.columns(), self.resolved.object.name());
+        let columns = self.columns();
+        let name = self.resolved.object.name();
         let mut example = columns.first().copied().unwrap_or("id").to_owned();
         if is_one_of_many {
             example = format!("{}={example}", self.view(Vec::new()).label());
@@ -207,7 +209,8 @@ impl SourceObject {
 
     /// Returns the `GRANT` statements that let the connected role subscribe to this object.
     pub fn privileges(&self) -> String {
-        let (cluster, role) = (identifier(&self.cluster), identifier(&self.role));
+        let cluster = identifier(&self.cluster);
+        let role = identifier(&self.role);
         let mut grants =
             format!("-- in Materialize\nGRANT USAGE ON CLUSTER {cluster} TO {role};\n");
         for object in self.resolved.named() {
@@ -237,15 +240,18 @@ pub(super) fn keys_by_source(
     sources: &[SourceObject],
     flags: &[String],
 ) -> Result<Vec<Vec<String>>, Failure> {
-    let (mut keys, mut default) = (vec![Vec::new(); sources.len()], Vec::new());
+    let mut keys = vec![Vec::new(); sources.len()];
+    let mut default = Vec::new();
     let all = Vec::from_iter(sources.iter().flat_map(SourceObject::columns));
     for flag in flags {
         // A column name may contain `=`, so read the flag as `VIEW=COLUMNS` only if it is not a
         // list of known columns.
         let names = split_key(flag, &all);
-        let scoped = flag
-            .split_once('=')
-            .filter(|_| !names.iter().all(|name| all.contains(&name.as_str())));
+        let scoped = if names.iter().all(|name| all.contains(&name.as_str())) {
+            None
+        } else {
+            flag.split_once('=')
+        };
         let Some((view, columns)) = scoped else {
             default.extend(names);
             continue;

@@ -77,7 +77,8 @@ fn derive(inspection: &Inspection, target: &str, flags: &str) -> Result<Configur
 
 #[test]
 fn the_target_fills_the_declared_setting_and_a_password_stays_in_the_host() {
-    let (postgres, redis) = ("postgres://u:hunter@h/db", "redis://:hunter@h");
+    let postgres = "postgres://u:hunter@h/db";
+    let redis = "redis://:hunter@h";
     for (import, properties, target, expected) in [
         ("http", json!({ "url": {} }), STORE, json!({ "url": STORE })),
         (

@@ -87,7 +87,8 @@ impl Configured {
 }
 
 async fn is_stored_typed(deployment: &Deployment) -> Option<bool> {
-    let (mut source, mut sink) = (deployment.source(), deployment.unrecorded_sink().ok()?);
+    let mut source = deployment.source();
+    let mut sink = deployment.unrecorded_sink().ok()?;
     let names = deployment.spec().object_names().ok()?;
     let session = deployment.session();
     let found = look_up::views(&mut source, &names, &session).await;

@@ -124,7 +124,10 @@ pub(super) fn database(config: &Config, name: &str) -> String {
 /// Returns the URL of the PostgreSQL connection `name`, unless only a command can provide it.
 pub(crate) fn connection_url(config: &Config, name: &str) -> Option<String> {
     let connection = config.postgres.get(name)?;
-    let (None, Some(secret)) = (&connection.url, &connection.url_secret) else {
+    if connection.url.is_some() {
+        return connection.url.clone();
+    }
+    let Some(secret) = &connection.url_secret else {
         return connection.url.clone();
     };
     // Skip a secret that comes from a command, because no caller justifies running it.
@@ -171,14 +174,17 @@ pub(crate) fn of_target(config: &Config) -> TargetDigest {
     // environments can send their events to one receiver.
     let source = (config.checkpoint.store.as_ref()).map(|_| server(&config.materialize.url));
     let settings = strings("", &config.sink, |_| true);
-    let (addresses, secrets) = (config.target_addresses(), secret_servers(config));
+    let addresses = config.target_addresses();
+    let secrets = secret_servers(config);
     typed_digest(&json!([source, addresses, secrets, settings]).to_string())
 }
 
 /// Like [`of_target`], but independent of the Materialize server that the rows come from.
 pub(super) fn of_location(config: &Config) -> LocationDigest {
-    let (settings, port) = (strings("", &config.sink, |_| true), &config.sink["port"]);
-    let (addresses, secrets) = (config.target_addresses(), secret_servers(config));
+    let settings = strings("", &config.sink, |_| true);
+    let port = &config.sink["port"];
+    let addresses = config.target_addresses();
+    let secrets = secret_servers(config);
     typed_digest(&json!([addresses, secrets, settings, port]).to_string())
 }
 

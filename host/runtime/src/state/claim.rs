@@ -37,7 +37,8 @@ fn unwritable(path: &Path) -> impl FnOnce(io::Error) -> SessionError {
 
 impl State {
     async fn decide(&self, opening: Opening<'_>) -> Result<Identity, SessionError> {
-        let (home, sink) = (Home::read(&self.config), self.selected().facts.sink.clone());
+        let home = Home::read(&self.config);
+        let sink = self.selected().facts.sink.clone();
         let mut facts = Facts::local(&self.config, &home, sink);
         facts.complete(self, &home, opening).await?;
         // Detect a checkpoint import. An import calls this method twice, first with no checkpoint
@@ -84,7 +85,8 @@ impl State {
 
     /// Returns the error for the first conflict in `selected` that forbids `intent`, if any.
     pub(super) fn refuse(&self, selected: &Selection, intent: Intent) -> Result<(), SessionError> {
-        let (facts, mut conflicts) = (&selected.facts, selected.decision.conflicts.iter());
+        let facts = &selected.facts;
+        let mut conflicts = selected.decision.conflicts.iter();
         let quoted = |name: Option<&String>| {
             name.map_or("of an earlier release".into(), |name| format!("{name:?}"))
         };
@@ -180,8 +182,10 @@ impl State {
     }
 
     pub(super) fn record(&self, home: &Home<'_>, selected: &Selection, views: &[View]) -> Record {
-        let (sink, decision) = (&selected.facts.sink, &selected.decision);
-        let (earlier, given) = (&decision.record, &self.config.provenance.names);
+        let sink = &selected.facts.sink;
+        let decision = &selected.decision;
+        let earlier = &decision.record;
+        let given = &self.config.provenance.names;
         let mut names = earlier.names.clone();
         names.retain(|recorded| given.iter().all(|given| given.scope != recorded.scope));
         names.extend_from_slice(given);
@@ -202,9 +206,11 @@ impl State {
             names,
             views: views.to_vec(),
             checkpoint: address::checkpoint_store(&self.config),
-            ledger: selected
-                .ledger_file()
-                .filter(|_| !decision.has_foreign_ledger),
+            ledger: if decision.has_foreign_ledger {
+                None
+            } else {
+                selected.ledger_file()
+            },
             dead_letters: selected.dead_letter_file(),
             partition: decision.dead_letters.readable(),
             is_borrowed: selected.borrows_files(),
@@ -232,7 +238,8 @@ impl State {
             ownership::take_file(own, borrowed.take(), taken.stray_dead_letters.take())
                 .map_err(unwritable(own))?;
         }
-        let (id, letters) = (&self.config.sink_id, &mut taken.decision.dead_letters);
+        let id = &self.config.sink_id;
+        let letters = &mut taken.decision.dead_letters;
         letters.borrowed = None;
         let outdated = std::mem::take(&mut taken.outdated_ids);
         if !outdated.is_empty()
@@ -277,14 +284,17 @@ impl State {
     /// Marks other sinks as superseded if they write the same views to the same target, because
     /// this worker's writes will invalidate their ledgers. Does nothing unless this sink is leased.
     fn supersede_other_writers(&self, selected: &Selection) {
-        let (id, is_leased) = (&self.config.sink_id, selected.facts.sink.is_leased);
-        for writer in selected.decision.other_writers.iter().filter(|_| is_leased) {
-            if let Err(error) = writer.set_superseded_by(Some(id)) {
-                tracing::warn!(
-                    sink_id = %id,
-                    "cannot record that {} needs `resnapshot` before it runs again: {error}",
-                    one_line(&writer.sink_id)
-                );
+        let id = &self.config.sink_id;
+        let is_leased = selected.facts.sink.is_leased;
+        if is_leased {
+            for writer in selected.decision.other_writers.iter() {
+                if let Err(error) = writer.set_superseded_by(Some(id)) {
+                    tracing::warn!(
+                        sink_id = %id,
+                        "cannot record that {} needs `resnapshot` before it runs again: {error}",
+                        one_line(&writer.sink_id)
+                    );
+                }
             }
         }
     }
@@ -365,12 +375,14 @@ impl SinkState for State {
 
     fn reserve(&self) -> Result<(), SessionError> {
         let mut selected = self.selected();
-        let (id, letters) = (&self.config.sink_id, selected.decision.dead_letters);
+        let id = &self.config.sink_id;
+        let letters = selected.decision.dead_letters;
         // Copy the dead letters from the borrowed partition before claiming the sink. The claim
         // fails if another worker commits after the copy. So a checkpoint only ever names a
         // complete partition, even if the sink continues on another machine.
         if let Some(borrowed) = letters.borrowed {
-            let (own, borrowed) = (letters.own.key(id), borrowed.key(id));
+            let own = letters.own.key(id);
+            let borrowed = borrowed.key(id);
             let outdated =
                 ownership::in_table(&self.config, &own, |table| table.copy_from(&borrowed))?;
             selected.outdated_ids = outdated.unwrap_or_default();
@@ -393,7 +405,8 @@ impl SinkState for State {
                 tracing::warn!(message = warning.logged(), sink_id = %self.config.sink_id);
             }
         }
-        let (home, mut selected) = (Home::read(&self.config), self.selected());
+        let home = Home::read(&self.config);
+        let mut selected = self.selected();
         self.stamp_dead_letters(&mut selected);
         let mut record = self.record(&home, &selected, views);
         if intent == Intent::Run {
@@ -423,7 +436,8 @@ impl SinkState for State {
             );
         }
         let record = &mut selected.decision.record;
-        (record.location, record.superseded_by) = (Some(selected.facts.sink.location), None);
+        record.location = Some(selected.facts.sink.location);
+        record.superseded_by = None;
         // If the record cannot be updated, the next start merely takes another snapshot.
         if let Err(error) = record.write().and_then(|()| record.set_superseded_by(None)) {
             tracing::debug!(%error, "the snapshot was not recorded in the state directory");

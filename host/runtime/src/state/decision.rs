@@ -111,10 +111,15 @@ impl Decision {
 }
 
 pub(super) fn decide(facts: &Facts) -> Decision {
-    let (sink, claimed) = (&facts.sink, facts.claimed());
+    let sink = &facts.sink;
+    let claimed = facts.claimed();
     let record = facts.record();
     let known = (claimed.and_then(|claimed| claimed.owner)).or_else(|| facts.last_owner(&record));
-    let former = facts.former_component().filter(|_| known.is_none());
+    let former = if known.is_none() {
+        facts.former_component()
+    } else {
+        None
+    };
     let owner = Owner {
         identity: known.map_or(sink.fresh_identity, |known| known.identity),
         address: facts.address(known, &record, former.is_some()),
@@ -160,9 +165,11 @@ pub(super) fn decide(facts: &Facts) -> Decision {
     });
     // If this sink's record does not name the current target location, it is unknown which sink
     // wrote there last. Assume that the first of `other_writers` did.
-    let unordered = other_writers
-        .first()
-        .filter(|_| record.location != Some(sink.location));
+    let unordered = if record.location == Some(sink.location) {
+        None
+    } else {
+        other_writers.first()
+    };
     let successor = (record.superseded_by.as_ref()).or(unordered.map(|writer| &writer.sink_id));
 
     let overrides_receiver = facts.overrides_receiver(recorded.receiver, &record);
@@ -432,7 +439,11 @@ impl Facts {
     /// the component's name. It distinguishes deployments that have the same checkpoint address.
     fn distinct_address(&self) -> AddressDigest {
         let sink = &self.sink;
-        let component = sink.component.as_ref().filter(|_| sink.is_served);
+        let component = if sink.is_served {
+            sink.component.as_ref()
+        } else {
+            None
+        };
         typed_digest(&json!([sink.address, self.origin.environment, component]).to_string())
     }
 
@@ -498,8 +509,11 @@ impl Facts {
 
     fn receiver(&self) -> Option<Receiver> {
         let sink = &self.sink;
+        if !sink.sends_events {
+            return None;
+        }
         Some(Receiver {
-            digest: sink.receiver.filter(|_| sink.sends_events)?,
+            digest: sink.receiver?,
             is_from_flag: sink
                 .overrides
                 .is_some_and(|overrides| overrides.receiver != sink.receiver),

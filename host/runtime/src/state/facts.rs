@@ -172,7 +172,11 @@ impl Facts {
     /// Collects the facts that are available on this machine without a connection.
     pub(super) fn local(config: &Config, home: &Home<'_>, sink: Configured) -> Self {
         let path = config.dead_letter.path.as_deref();
-        let file = path.filter(|_| !config.has_default_dead_letters());
+        let file = if config.has_default_dead_letters() {
+            None
+        } else {
+            path
+        };
         let is_named = file.is_some() || config.dead_letter_store.is_some();
         Self {
             sink,
@@ -207,7 +211,8 @@ impl Facts {
         home: &Home<'_>,
         opening: Opening<'_>,
     ) -> Result<(), SessionError> {
-        let (config, ledger) = (&*state.config, &state.ledger_file);
+        let config = &*state.config;
+        let ledger = &state.ledger_file;
         let claimed = opening.stored.map(Claimed::of);
         let owner = claimed.as_ref().and_then(|claimed| claimed.owner);
         self.origin = opening.origin.clone();

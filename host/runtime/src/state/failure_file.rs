@@ -35,7 +35,8 @@ pub(crate) fn path(config: &Config) -> PathBuf {
     if home.is_served {
         return home.folder.join(SERVED);
     }
-    let (target, server) = (address::of_target(config), address::of_server(config));
+    let target = address::of_target(config);
+    let server = address::of_server(config);
     home.folder.join(format!("{target}-{server}.{EXTENSION}"))
 }
 

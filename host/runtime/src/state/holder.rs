@@ -28,7 +28,8 @@ pub(super) fn renew(config: &Config, epoch: u64) {
     let has_successor =
         |(other, time): (u64, u64)| other > epoch && now.abs_diff(time) < PRECEDENCE_MS;
     if !last_renewal(config).is_some_and(has_successor) {
-        let (path, text) = (path(config, RENEWAL_EXTENSION), format!("{epoch} {now}"));
+        let path = path(config, RENEWAL_EXTENSION);
+        let text = format!("{epoch} {now}");
         drop(failure_file::write(&path, text.as_bytes()));
     }
 }
@@ -49,7 +50,8 @@ fn on_this_machine(holder: &str) -> String {
 }
 
 pub(super) fn record(config: &Config, holder: &str) -> Option<File> {
-    let (path, text) = (path(config, HOLDER_EXTENSION), on_this_machine(holder));
+    let path = path(config, HOLDER_EXTENSION);
+    let text = on_this_machine(holder);
     failure_file::write_locked(&path, text.as_bytes()).ok()
 }
 

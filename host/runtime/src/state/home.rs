@@ -58,7 +58,11 @@ impl<'a> Home<'a> {
             .or_else(state_directory)
             .unwrap_or_else(|| config.path().with_file_name("."));
         let root = std::path::absolute(&root).unwrap_or(root);
-        let served = config.buffer.dir.clone().filter(|_| config.is_served());
+        let served = if config.is_served() {
+            config.buffer.dir.clone()
+        } else {
+            None
+        };
         let is_served = served.is_some();
         // The `.sink` suffix keeps the sink ids `.` and `..` from escaping the state directory.
         let folder = served.unwrap_or_else(|| root.join(format!("{}.sink", config.sink_id)));

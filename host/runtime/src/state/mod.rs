@@ -127,7 +127,11 @@ pub(crate) fn derived_checkpoint(config: &Config, may_create: bool) -> Option<Pa
         record.target == target && record.checkpoint_file().is_some_and(Path::exists)
     });
     let record = decision::decide(&facts).record;
-    let used = record.checkpoint_file().filter(|_| record.owner.is_some());
+    let used = if record.owner.is_some() {
+        record.checkpoint_file()
+    } else {
+        None
+    };
     let is_usable =
         || default.exists() || (may_create && record::temporary_in(&home.folder).is_ok());
     (used.map(PathBuf::from)).or_else(|| is_usable().then(|| default.clone()))
@@ -155,7 +159,8 @@ pub(crate) fn once_file(config: &Config) -> PathBuf {
     let beside = home
         .checkpoint_file()
         .map(|checkpoint| checkpoint.with_added_extension("once"));
-    let (address, server) = (address::of_checkpoint(config), address::of_server(config));
+    let address = address::of_checkpoint(config);
+    let server = address::of_server(config);
     beside.unwrap_or_else(|| {
         // Create the folder. An error is ignored here, because opening the lock file reports it.
         drop(record::temporary_in(&home.folder));
@@ -274,9 +279,11 @@ impl State {
     /// Returns whether a sink with this id at another address may use the same dead letters, as was
     /// possible in older releases.
     pub fn shares_dead_letters(&self) -> bool {
-        let (home, file) = (Home::read(&self.config), self.dead_letter_file());
+        let home = Home::read(&self.config);
+        let file = self.dead_letter_file();
         let selected = self.selected();
-        let (decision, checkpoint) = (&selected.decision, home.checkpoint_file());
+        let decision = &selected.decision;
+        let checkpoint = home.checkpoint_file();
         let mut others = home.records.iter().filter(|record| {
             let is_elsewhere = record
                 .owner
@@ -344,7 +351,8 @@ impl State {
     /// Returns the ledger and dead-letter files that have this sink id, but belong to another
     /// checkpoint address or another sink.
     pub fn other_files(&self) -> Vec<PathBuf> {
-        let (mut files, selected) = (Home::read(&self.config).all_files(), self.selected());
+        let mut files = Home::read(&self.config).all_files();
+        let selected = self.selected();
         files.retain(|file| {
             selected
                 .locations()
@@ -388,8 +396,10 @@ impl State {
     /// Deletes the sink's record and stamp, so that it gets a new identity if it starts again. Does
     /// blocking I/O.
     pub fn forget(&self) {
-        let (home, selected) = (Home::read(&self.config), self.selected());
-        let (decision, store) = (&selected.decision, &selected.facts.named_dead_letters);
+        let home = Home::read(&self.config);
+        let selected = self.selected();
+        let decision = &selected.decision;
+        let store = &selected.facts.named_dead_letters;
         // Errors are ignored, because a leftover record is harmless once its files are gone.
         drop(fs::remove_file(&decision.record.path));
         drop(decision.record.set_superseded_by(None));
@@ -409,7 +419,8 @@ impl State {
     /// Returns sentences that tell the operator how to continue from this sink's earlier
     /// checkpoint, or from a similar sink's.
     pub(crate) fn earlier_sinks(&self) -> String {
-        let (home, selected) = (Home::read(&self.config), self.selected());
+        let home = Home::read(&self.config);
+        let selected = self.selected();
         let own = self.record(&home, &selected, &[]);
         home.describe_earlier(&own, &selected.decision.record)
     }

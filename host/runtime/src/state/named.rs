@@ -49,7 +49,8 @@ impl Partition {
 
     /// Parses a path that [`Self::file`] produced.
     pub(super) fn of_file(file: &Path, named: &Path) -> Option<Self> {
-        let (file, named) = (file.to_string_lossy(), named.to_string_lossy());
+        let file = file.to_string_lossy();
+        let named = named.to_string_lossy();
         Self::parse(file.strip_prefix(&*named)?, '.')
     }
 

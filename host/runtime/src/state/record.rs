@@ -158,7 +158,7 @@ fn local_copy(file: &Path, folder: &Path, sink_id: &str) -> Option<PathBuf> {
     let is_legacy =
         legacy_extension(file, sink_id).is_some() || *name == *format!("{sink_id}.ledger");
     let in_folder = (file.parent()?.file_name() == folder.file_name()).then_some(folder);
-    let in_root = folder.parent().filter(|_| is_legacy);
+    let in_root = if is_legacy { folder.parent() } else { None };
     let mut copies = in_folder
         .into_iter()
         .chain(in_root)

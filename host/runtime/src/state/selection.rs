@@ -38,7 +38,8 @@ impl Selection {
         let decision = decide(&facts);
         let ledger = match &config.ledger.store {
             Some(LedgerStore::File(path)) => {
-                let (path, mut partitions) = (absolute(path), decision.ledger);
+                let path = absolute(path);
+                let mut partitions = decision.ledger;
                 // If the checkpoint has not been read, neither have the ledgers' owner stamps. Take
                 // the partition from the local record instead.
                 if let Some(file) = &decision.record.ledger
@@ -112,7 +113,8 @@ impl Selection {
     /// Returns whether there are signs that the selected dead letters belong to another copy of the
     /// sink, or to another Materialize environment.
     pub(super) fn is_doubtful(&self) -> bool {
-        let (facts, record) = (&self.facts, &self.decision.record);
+        let facts = &self.facts;
+        let record = &self.decision.record;
         self.borrows_dead_letters()
             || record
                 .server
@@ -123,7 +125,8 @@ impl Selection {
     /// Returns whether the selected dead-letter location is the only one possible, and matches the
     /// whole configuration.
     pub(super) fn is_certain(&self) -> bool {
-        let (facts, sink) = (&self.facts, &self.facts.sink);
+        let facts = &self.facts;
+        let sink = &self.facts.sink;
         let is_only = match &facts.records[..] {
             [] => sink.is_served && sink.relative_address.is_none(),
             [_] if sink.is_served => true,
@@ -139,7 +142,8 @@ impl Selection {
 
     /// Returns `config` with the selected dead-letter file or table key filled in.
     pub(super) fn locate(&self, config: &Config) -> Config {
-        let (mut config, partition) = (config.clone(), self.decision.dead_letters.readable());
+        let mut config = config.clone();
+        let partition = self.decision.dead_letters.readable();
         let is_default = config.has_default_dead_letters();
         config.provenance.dead_letters = Some(LocatedDeadLetters {
             configured: config.dead_letter.path.clone(),
@@ -180,7 +184,8 @@ impl Location {
     }
 
     fn default_ledger(home: &Home<'_>, decision: &Decision) -> Self {
-        let (known, beside) = (&decision.record.ledger, home.ledger_beside_checkpoint());
+        let known = &decision.record.ledger;
+        let beside = home.ledger_beside_checkpoint();
         Self::by_default(home, decision, known.as_ref(), beside, "ledger")
     }
 

@@ -205,7 +205,9 @@ impl Cycle {
     ) -> Unrepaired {
         let mut differing = after.iter().filter(|view| !view.counts.is_right());
         let keys = self.keys(after);
-        if let Some(cause) = withheld.filter(|_| has_only_extra(after)) {
+        if let Some(cause) = withheld
+            && has_only_extra(after)
+        {
             cause
         } else if !keys.is_empty() && keys.is_disjoint(&self.keys(before)) {
             Unrepaired::NewDifferences
@@ -247,7 +249,11 @@ impl Cycle {
         // Under `serve`, keep a newer result that was inherited from the pod that last ran the
         // sink.
         let is_served = self.config.is_served();
-        let known = self.progress.verification().filter(|_| is_served);
+        let known = if is_served {
+            self.progress.verification()
+        } else {
+            None
+        };
         let stored_at = stored.as_ref().map(|stored| stored.time);
         if stored_at >= known.map(|known| known.time) {
             self.progress.set_verification(stored);
@@ -360,7 +366,8 @@ impl Cycle {
         limits.omits_values = true;
         limits.ignores_application = true;
         limits.is_worker_stopped = self.is_stopped;
-        let (deployment, progress) = (self.deployment()?, VerifyProgress::default());
+        let deployment = self.deployment()?;
+        let progress = VerifyProgress::default();
         compare_views(&deployment, &request, limits, self.pacer.clone(), &progress).await
     }
 
@@ -417,7 +424,8 @@ impl Cycle {
     }
 
     pub(super) fn fail(&self, result: Verification, error: &Failure) {
-        let (sink_id, code) = (&self.config.sink_id, error.code());
+        let sink_id = &self.config.sink_id;
+        let code = error.code();
         let message = error.message().clone();
         let message = message.after("the target could not be verified: ");
         tracing::warn!(%sink_id, %code, message = message.logged());
@@ -440,7 +448,8 @@ impl Cycle {
     }
 
     fn publish(&self, mut result: Verification) {
-        (result.time, result.epoch) = (now_ms(), self.epoch());
+        result.time = now_ms();
+        result.epoch = self.epoch();
         if !matches!(result.verdict, Verdict::Matches | Verdict::Skipped) {
             let message = format!("Verification: {result}");
             self.progress.record_warning("verification", message);

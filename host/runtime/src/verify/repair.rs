@@ -91,10 +91,8 @@ pub async fn repair(
     if !first.is_empty() {
         accepted = repaired.write(deployment, first, options).await?;
         if !deletes.is_empty() && !dry_run {
-            let (request, progress) = (
-                VerifyRequest::of_all_keys(&deployment.config),
-                VerifyProgress::default(),
-            );
+            let request = VerifyRequest::of_all_keys(&deployment.config);
+            let progress = VerifyProgress::default();
             let limits = VerifyLimits::default();
             let later = compare_settled(
                 deployment,
@@ -193,7 +191,8 @@ pub(super) async fn withhold_unsafe_deletes(
     if deletes.is_empty() || session.views.len() < 2 {
         return Ok(None);
     }
-    let (mut source, mut sink) = (deployment.source(), deployment.sink()?);
+    let mut source = deployment.source();
+    let mut sink = deployment.sink()?;
     let views = overlapping_views(&mut source, &mut sink, &session, deletes)
         .await
         .map_err(failure)?;

@@ -92,7 +92,8 @@ impl Verifier {
         sessions: Option<Share>,
         shutdown: &watch::Receiver<bool>,
     ) -> Result<Option<Self>, Failure> {
-        let (config, state) = (&deployment.config, deployment.state()?);
+        let config = &deployment.config;
+        let state = deployment.state()?;
         progress.enable_verification(is_enabled(deployment));
         // Publish the stored comparison result now, although only claiming the sink confirms that
         // the result is this sink's. A failing worker never claims the sink, and would otherwise
@@ -104,7 +105,11 @@ impl Verifier {
         if !is_enabled(deployment) && !deployment.can_read_back() {
             return Ok(None);
         }
-        let spread = config.verify.interval.filter(|_| config.is_served());
+        let spread = if config.is_served() {
+            config.verify.interval
+        } else {
+            None
+        };
         let spread = spread.unwrap_or_default().min(SPREAD);
         let (budget, comparison_permits) = upstream.comparisons();
         Ok(Some(Self {
@@ -133,7 +138,8 @@ impl Verifier {
     /// is still running is then cancelled. A running repair is awaited, because abandoning it would
     /// delay the next worker by a minute.
     pub(crate) async fn beside<T>(&mut self, session: impl Future<Output = T>) -> T {
-        let (progress, limit) = (self.cycle.progress.clone(), self.stop_within());
+        let progress = self.cycle.progress.clone();
+        let limit = self.stop_within();
         let session = async {
             let outcome = session.await;
             (outcome, timeout(limit, progress.between_repairs()).await)
@@ -155,8 +161,10 @@ impl Verifier {
     /// Returns an error if rows are damaged. If the configuration asks for comparisons, any other
     /// difference is an error too.
     pub(crate) async fn before_exit(&mut self) -> Result<bool, Failure> {
-        (self.cycle.is_stopped, self.not_before) = (true, Instant::now());
-        let (progress, limit) = (self.cycle.progress.clone(), self.stop_within());
+        self.cycle.is_stopped = true;
+        self.not_before = Instant::now();
+        let progress = self.cycle.progress.clone();
+        let limit = self.stop_within();
         let mut shutdown = self.cycle.shutdown.clone();
         let stopped = async {
             if shutdown.wait_for(|is_asked| *is_asked).await.is_err() {
@@ -208,7 +216,8 @@ impl Verifier {
     /// Runs a round if one is due. Returns false if the round was invalidated and must be repeated.
     async fn run_if_due(&mut self) -> bool {
         self.load().await;
-        let (interval, now) = (self.cycle.config.verify.interval, now_ms());
+        let interval = self.cycle.config.verify.interval;
+        let now = now_ms();
         let last = self.cycle.progress.verification();
         let has_reason = self.has_reason(last.as_deref(), now);
         let is_due = last

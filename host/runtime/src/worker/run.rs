@@ -41,8 +41,10 @@ impl Worker {
         let deployment = &self.deployment;
         let state = deployment.state()?;
         log_start(&self, state);
-        let (usage, at_start) = (self.usage(), self.progress.snapshot());
-        let (spec, spill) = (deployment.spec(), Arc::new(self.spill));
+        let usage = self.usage();
+        let at_start = self.progress.snapshot();
+        let spec = deployment.spec();
+        let spill = Arc::new(self.spill);
         let sink = self.sink;
         let verifier = Verifier::new(
             deployment,
@@ -60,7 +62,11 @@ impl Worker {
             once: self.once.as_deref(),
             precedes_command: self.precedes_command,
             // The command that follows may be the repair, so damage must not fail its catch-up.
-            verifier: verifier.filter(|_| !self.precedes_command),
+            verifier: if self.precedes_command {
+                None
+            } else {
+                verifier
+            },
             spec,
             spill,
             at_start,
@@ -208,10 +214,11 @@ impl Run<'_> {
         let sources = (0..connections).map(|_| deployment.source());
         let findings = sink.sink.0.findings();
         let session = mz_sink_driver::run(sources, sink, options, self.spec.clone(), services);
-        let (is_once, batches) = (self.once.is_some(), self.progress.snapshot().batches);
-        let outcome = match self.verifier.as_mut().filter(|_| !is_once) {
-            Some(verifier) => verifier.beside(session).await,
-            None => session.await,
+        let is_once = self.once.is_some();
+        let batches = self.progress.snapshot().batches;
+        let outcome = match &mut self.verifier {
+            Some(verifier) if !is_once => verifier.beside(session).await,
+            _ => session.await,
         };
         self.requested_rejections = findings.requested_rejections();
         if let Outcome::Failed(SessionError::SinkPermanent(_)) = outcome {
@@ -252,7 +259,8 @@ impl Run<'_> {
     /// writing anything, other sinks are no longer marked as superseded. If the run finished, its
     /// last failure is marked as recovered.
     fn record_outcome(&self, outcome: &Outcome) {
-        let (start, end) = (&self.at_start, self.progress.snapshot());
+        let start = &self.at_start;
+        let end = self.progress.snapshot();
         if let Outcome::Failed(SessionError::SinkPermanent(call)) = outcome
             && call.failure.code == "snapshot-needs-clear"
             && (end.rows_committed, end.retries) == (start.rows_committed, start.retries)
@@ -292,7 +300,9 @@ impl Run<'_> {
         if end.epoch.is_some() || !matches!(outcome, Outcome::Failed(_)) {
             self.log_stop(outcome, &end);
         }
-        if let Some(has_finished) = self.once.filter(|_| *outcome == Outcome::Finished) {
+        if let Some(has_finished) = self.once
+            && *outcome == Outcome::Finished
+        {
             has_finished.store(true, Ordering::Relaxed);
         }
     }
@@ -311,7 +321,8 @@ impl Run<'_> {
     }
 
     fn log_stop(&self, outcome: &Outcome, end: &Snapshot) {
-        let (config, start) = (&self.deployment.config, &self.at_start);
+        let config = &self.deployment.config;
+        let start = &self.at_start;
         tracing::info!(
             sink_id = %config.sink_id,
             rows = end.rows_committed - start.rows_committed,
@@ -334,7 +345,8 @@ impl Run<'_> {
 
 /// Logs the configuration's warnings, then what the sink reads, writes and guarantees.
 fn log_start(worker: &Worker, state: &State) {
-    let (config, inspection) = (&worker.deployment.config, &worker.deployment.inspection);
+    let config = &worker.deployment.config;
+    let inspection = &worker.deployment.inspection;
     let warnings = config.limits.warnings(machine::memory());
     let of_config = config.warnings().chain(config.unset_variables());
     for warning in warnings.iter().cloned().chain(of_config) {

@@ -26,12 +26,12 @@ use crate::row::is_nested;
 /// # Errors
 /// `ambiguous-key`, as for [`Change::row`](crate::Change::row).
 pub fn write_part(batch: &Batch, out: &mut Vec<u8>, payload: &mut Vec<u8>) -> Result<(), Error> {
-    batch.changes().try_for_each(|it| it.check_key())?;
+    batch.changes().try_for_each(|change| change.check_key())?;
     let head = json!({
         "type": "batch",
         "first": batch.is_first,
         "replace": batch.replace().collect::<Vec<_>>(),
-        "frontier": batch.frontier().map(|it| it.to_string()),
+        "frontier": batch.frontier().map(|frontier| frontier.to_string()),
         "token": batch.token,
     });
     open_object(&head, "changes", out);
@@ -46,18 +46,25 @@ fn write_chunk(batch: &Batch, chunk: &Chunk, out: &mut Vec<u8>, payload: &mut Ve
     let Schema { view, types, .. } = &batch.schemas[chunk.view as usize];
     let diffs = ColumnData {
         validity: None,
-        values: Values::Ints(batch.changes_in(chunk).map(|it| it.diff()).collect()),
+        values: Values::Ints(
+            batch
+                .changes_in(chunk)
+                .map(|change| change.diff())
+                .collect(),
+        ),
     };
     let head = json!({
         "view": view.name,
         "timestamp": chunk.timestamps[0].to_string(),
-        "columns": describe_fields(view.columns.iter().map(|it| &it.name).zip(types)),
+        "columns": describe_fields(view.columns.iter().map(|column| &column.name).zip(types)),
         "diffs": pack(&diffs, &Type::Int64, chunk.rows(), payload),
     });
     open_object(&head, "values", out);
-    let (writer, mut nested) = (RowWriter::new(view, true), Vec::new());
+    let writer = RowWriter::new(view, true);
+    let mut nested = Vec::new();
     write_array(0..types.len(), out, |index, out| {
-        let (column, ty) = (&chunk.columns[index], &types[index]);
+        let column = &chunk.columns[index];
+        let ty = &types[index];
         if let Some(packed) = pack(column, ty, chunk.rows(), payload) {
             return out.extend_from_slice(packed.to_string().as_bytes());
         }
@@ -88,7 +95,7 @@ fn pack(
             "boolean"
         }
         (Values::Ints(values), Type::Int16 | Type::Int32 | Type::Int64) => {
-            payload.extend(values.iter().flat_map(|it| it.to_le_bytes()));
+            payload.extend(values.iter().flat_map(|value| value.to_le_bytes()));
             "int64"
         }
         (Values::Ints(values), Type::Timestamp | Type::TimestampTz) => {

@@ -82,7 +82,8 @@ pub async fn listen(
     operations: &Arc<SinkOperations>,
 ) -> Result<Vec<Listening>, Failure> {
     let tls = (operations.resources.as_ref()).and_then(|resources| resources.serve.tls.as_ref());
-    let (fleet, hosts) = (operations.fleet.clone(), settings.hosts.clone());
+    let fleet = operations.fleet.clone();
+    let hosts = settings.hosts.clone();
     let admin = Admin::new(fleet, access, log, hosts, operations.clone());
     let mut listening = Vec::new();
     let socket = match &settings.socket {

@@ -185,7 +185,8 @@ impl Operations for SinkOperations {
             let sink = self.admit(&name, false)?;
             let read = tokio::task::spawn_blocking(move || last_failure::read(&sink.config)).await;
             let read = read.map_err(|error| Problem::failed("panicked", error))?;
-            let found = read.map_err(|it| Problem::conflict(it.code(), one_line(it.text())))?;
+            let found = read
+                .map_err(|failure| Problem::conflict(failure.code(), one_line(failure.text())))?;
             Ok(serde_json::json!(found))
         })
     }

@@ -27,7 +27,10 @@ impl SinkOperations {
         let is_snapshot = matches!(command, Command::Resnapshot(_) | Command::AcceptEnvironment);
         let sink = self.admit(&name, is_snapshot)?;
         // The previous version must not take the snapshot that is meant for the refused one.
-        let mut needs_stop = is_snapshot && record.iter().any(|it| it.rollout().failed.is_some());
+        let mut needs_stop = is_snapshot
+            && record
+                .iter()
+                .any(|record| record.rollout().failed.is_some());
         if let Command::Discard(_) | Command::Replay { dry_run: false, .. } = command {
             if self.execute(sink.clone(), Command::ListDeadLetters).await? == json!([]) {
                 return Ok(json!({ "message": NO_DEAD_LETTERS }));
@@ -35,9 +38,9 @@ impl SinkOperations {
             // A worker locks its dead-letter file, but not a table.
             needs_stop = sink.config.dead_letter_store.is_none();
         }
-        let _held = match record.clone().filter(|_| needs_stop) {
-            Some(record) => Some(HoldGuard::stop(record).await?),
-            None => None,
+        let _held = match record.clone() {
+            Some(record) if needs_stop => Some(HoldGuard::stop(record).await?),
+            _ => None,
         };
         let mut result = self.execute(sink, command).await?;
         if !is_snapshot {
@@ -62,7 +65,10 @@ impl SinkOperations {
         sink: Arc<SinkSpec>,
         mut command: Command,
     ) -> Result<Value, ActionError> {
-        let engine = self.resources.as_ref().map(|it| it.engine.clone());
+        let engine = self
+            .resources
+            .as_ref()
+            .map(|resources| resources.engine.clone());
         blocking(self, async move || {
             prepare(&sink, &mut command)?;
             let mut executor = Executor::beside_worker(&sink, engine);

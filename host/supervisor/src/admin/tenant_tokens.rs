@@ -36,7 +36,7 @@ impl Holders<'_> {
         let first = &self.tenants.first()?.tenant;
         let effect = if !self.operators.is_empty() {
             "it authenticates only the operator"
-        } else if self.tenants.iter().any(|it| it.tenant != *first) {
+        } else if self.tenants.iter().any(|other| other.tenant != *first) {
             "it authenticates nobody"
         } else {
             return None;
@@ -92,7 +92,8 @@ pub(crate) fn shared_tokens(
 
 /// Adds the usable tokens to those of the operators, and returns the errors of the others.
 pub(crate) fn add_tenant_tokens(tokens: &mut Vec<Token>, listing: &Listing) -> Vec<String> {
-    let (operators, mut errors) = (tokens.len(), Vec::new());
+    let operators = tokens.len();
+    let mut errors = Vec::new();
     for (identity, holders) in holders(listing, |source| source.read(&env).ok()) {
         if let Some(conflict) = holders.conflict() {
             errors.push(conflict);
@@ -133,7 +134,7 @@ pub(crate) fn add_tenant_tokens(tokens: &mut Vec<Token>, listing: &Listing) -> V
         // The process keeps the operators' tokens when their files become unreadable.
         if tokens[..operators]
             .iter()
-            .any(|it| it.collides_with(&token))
+            .any(|other| other.collides_with(&token))
         {
             errors.extend(holders.tenants.iter().map(ignore));
             continue;

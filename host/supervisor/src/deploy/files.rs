@@ -183,9 +183,11 @@ impl SinkFiles {
     fn is_upload(&self, file: &str) -> bool {
         let digest = file
             .strip_prefix(&self.name.sink)
-            .and_then(|it| it.strip_prefix('.'));
-        let digest = digest.and_then(|it| it.strip_suffix(".wasm"));
-        digest.is_some_and(|it| it.len() == 64 && it.bytes().all(|b| b.is_ascii_hexdigit()))
+            .and_then(|rest| rest.strip_prefix('.'));
+        let digest = digest.and_then(|digest| digest.strip_suffix(".wasm"));
+        digest.is_some_and(|digest| {
+            digest.len() == 64 && digest.bytes().all(|b| b.is_ascii_hexdigit())
+        })
     }
 
     fn persist(&self, path: &Path, bytes: &[u8]) -> io::Result<()> {

@@ -230,7 +230,8 @@ impl Deployer {
         let audience = Audience::of_named(Form::Tenant, &name.to_string());
         let text = |message: &Message| self.relative(message.text(&audience));
         let worker = launcher.launch(sink.clone(), None, None).await;
-        let findings = worker.map(|(it, _)| preparation::findings(it.deployment(), Level::Error));
+        let findings =
+            worker.map(|(worker, _)| preparation::findings(worker.deployment(), Level::Error));
         let warnings = (findings.and_then(preparation::verdict))
             .map_err(|failure| Problem::bad_request(failure.code(), text(failure.message())))?;
         let warning = |message| format!(". Warning: {}", text(message));
@@ -269,9 +270,11 @@ impl Deployer {
 
     /// The failure of a tenant's last failed first deployment, unless that sink exists by now.
     pub fn undeployed_failure(&self, name: &Name) -> Option<serde_json::Value> {
-        self.undeployed
-            .get(name)
-            .filter(|_| self.fleet.get(name).is_none())
+        if self.fleet.get(name).is_none() {
+            self.undeployed.get(name)
+        } else {
+            None
+        }
     }
 
     fn state_folder(&self, name: &SinkName) -> PathBuf {
@@ -291,7 +294,8 @@ impl Deployer {
     }
 
     async fn listing(&self) -> Result<Listing, Problem> {
-        let (path, serve) = (self.directory.path.clone(), self.resources.serve.clone());
+        let path = self.directory.path.clone();
+        let serve = self.resources.serve.clone();
         let read = files::blocking(move || Ok(read_directory(&path, Some(&serve)))).await?;
         read.map_err(|failure| Problem::conflict(failure.code(), one_line(failure.text())))
     }

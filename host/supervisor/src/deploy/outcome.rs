@@ -37,7 +37,8 @@ pub(super) fn kept(cause: Failure) -> Failure {
 
 /// The error of a deployment, after `undone` has happened to the sink.
 pub(super) fn rolled_back(cause: &Failure, undone: &str, is_rollback: bool) -> Failure {
-    let (message, code) = (cause.message().clone(), format!(" ({})", cause.code()));
+    let message = cause.message().clone();
+    let code = format!(" ({})", cause.code());
     let message = if advises_snapshot(cause) {
         // After the rollback, that remedy would take a snapshot of the previous version.
         let problem = message.without_remedy().append(code);
@@ -95,7 +96,8 @@ pub(super) async fn started(fleet: &Fleet, name: &Name, sink: &TenantSink) -> Re
 }
 
 fn judge(record: &Record, content: u64, is_late: bool) -> Option<Result<(), Failure>> {
-    let (rollout, progress) = (record.rollout(), record.progress.snapshot());
+    let rollout = record.rollout();
+    let progress = record.progress.snapshot();
     let started = rollout.started.filter(|started| started.content == content);
     if started.is_some_and(|started| progress.batches > started.commits) {
         return Some(Ok(()));
@@ -134,7 +136,8 @@ pub(super) async fn replaced(fleet: &Fleet, versions: &Versions, name: &Name, si
 
 /// What a sink does after [`started`] has succeeded, as the end of a sentence.
 pub(super) fn describe(fleet: &Fleet, name: &Name, sink: &TenantSink) -> String {
-    match fleet.get(name).filter(|_| sink.enabled) {
+    let record = if sink.enabled { fleet.get(name) } else { None };
+    match record {
         None => ", and disabled by `enabled = false`".into(),
         Some(record) if record.wish().is_paused => {
             ", but not started: it is paused until `resume`".into()

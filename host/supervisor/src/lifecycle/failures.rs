@@ -22,7 +22,7 @@ impl SinkSupervisor {
         let first = self.launcher.resources.serve.take_over_after;
         // Two processes could keep interrupting each other's long snapshot, so a process that has
         // committed nothing doubles its wait.
-        let longer = self.standby.filter(|_| !has_committed);
+        let longer = if has_committed { None } else { self.standby };
         self.standby = match longer {
             Some(last) => {
                 let policy = RetryPolicy {
@@ -53,7 +53,9 @@ impl SinkSupervisor {
         let wait = self.retries.next_wait(&RESTARTS, now, None, jitter);
         // Retry even permanent failures a few times, because somebody may soon fix the target.
         let is_hopeless = failure.is_permanent() && self.retries.failures() > PERMANENT_FAILURES;
-        let Some(wait) = wait.filter(|_| failure.is_transient() && !is_hopeless) else {
+        let may_restart = failure.is_transient() && !is_hopeless;
+        let wait = if may_restart { wait } else { None };
+        let Some(wait) = wait else {
             let what = if failure.code() == StuckReason::HistoryLost.code() {
                 "stopped, and needs an operator"
             } else {
@@ -85,7 +87,11 @@ impl SinkSupervisor {
     /// sink. This process would otherwise keep reporting a failure that is over.
     async fn change_or_rejoin(&mut self, version: Box<Version>) -> Next {
         let record = self.launcher.record.clone();
-        let standby = (self.launcher.resources.serve.take_over_after).filter(|_| self.may_rejoin);
+        let standby = if self.may_rejoin {
+            self.launcher.resources.serve.take_over_after
+        } else {
+            None
+        };
         tokio::select! {
             next = self.change() => next,
             () = monitor::other_process_delivers(&record), if standby.is_some() => {

@@ -29,7 +29,8 @@ pub fn apply(plan: &Plan) -> Result<Applied, Failure> {
             "{} cannot be {what}: {error}; the other changes are not lost",
             path.display()
         );
-        Failure::failed("apply", text).map_message(|it| it.advise_after(": ", "create a new plan"))
+        Failure::failed("apply", text)
+            .map_message(|message| message.advise_after(": ", "create a new plan"))
     };
     // Only one `apply` at a time. The lock ends with the process.
     let directory = File::open(&plan.config_dir);

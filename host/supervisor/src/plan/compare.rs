@@ -58,7 +58,7 @@ pub async fn compare(
         let relative = source
             .file
             .as_ref()
-            .and_then(|it| it.strip_prefix(from).ok());
+            .and_then(|file| file.strip_prefix(from).ok());
         let applied = TokenSource {
             env: source.env.clone(),
             file: relative.map(|file| config_dir.join(file)),
@@ -66,7 +66,8 @@ pub async fn compare(
         applied.read(&env).or_else(|_| source.read(&env)).ok()
     }));
     let mut dry_run = DryRun::new(now, &new, errors)?;
-    let (mut found, mut silent) = (BTreeMap::new(), Silent::new());
+    let mut found = BTreeMap::new();
+    let mut silent = Silent::new();
     for (name, sink) in &new.sinks {
         let Ok(sink) = sink else { continue };
         let former = now.sinks.get(name).and_then(|sink| sink.as_ref().ok());

@@ -67,7 +67,9 @@ fn settings(now: &[Setting], new: &[Setting]) -> Vec<(String, Option<String>, Op
             both.entry(&setting.name).or_default()[side] = Some(setting);
         }
     }
-    let is_default = |it: &Option<&Setting>| it.is_some_and(|it| it.origin == Origin::Default);
+    let is_default = |setting: &Option<&Setting>| {
+        setting.is_some_and(|setting| setting.origin == Origin::Default)
+    };
     let different = both.into_iter().filter_map(|(name, sides)| {
         let [now, new] = sides.map(|side| side.map(|setting| setting.value.clone()));
         let [was, is] = sides.map(|side| side.map(|setting| setting.digest));
@@ -117,7 +119,8 @@ impl Change {
                 component,
                 tenant,
             } => {
-                (line["component"], line["tenant"]) = (json!(component), json!(tenant));
+                line["component"] = json!(component);
+                line["tenant"] = json!(tenant);
                 let setting =
                     |(name, from, to): &(_, _, _)| json!({ "name": name, "from": from, "to": to });
                 line["settings"] = settings.iter().map(setting).collect();

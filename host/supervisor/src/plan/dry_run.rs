@@ -58,7 +58,7 @@ impl<'a> DryRun<'a> {
     fn config(&self, name: &SinkName, sink: &TenantSink) -> Config {
         let mut config = sink.config.clone();
         config.component.cache_dir = None;
-        config.component.fetched_dir = self.live.map(|it| it.serve.fetched_dir(&name.tenant));
+        config.component.fetched_dir = self.live.map(|live| live.serve.fetched_dir(&name.tenant));
         config
     }
 
@@ -87,7 +87,8 @@ impl<'a> DryRun<'a> {
         let mut offline = config.clone();
         let _scratch = preparation::use_scratch_folder(&mut offline)?;
         let source = &mut offline.materialize;
-        (source.password_env, source.password_file) = (None, None);
+        source.password_env = None;
+        source.password_file = None;
         if let Some((address, query)) = source.url.split_once('?') {
             let names_file = |pair: &str| CERTIFICATES.iter().any(|name| pair.starts_with(name));
             let others = Vec::from_iter(query.split('&').filter(|pair| !names_file(pair)));

@@ -27,8 +27,10 @@ pub(super) async fn effects(
     edited: Version<'_>,
     silent: &mut Silent,
 ) -> Vec<String> {
-    let ((now, (_, current)), (new, (_, proposed))) = (old, edited);
-    let (before, after) = (schema_policy(now, current), schema_policy(new, proposed));
+    let (now, (_, current)) = old;
+    let (new, (_, proposed)) = edited;
+    let before = schema_policy(now, current);
+    let after = schema_policy(new, proposed);
     let mut lines = Vec::new();
     if current.guarantee != proposed.guarantee {
         lines.push("the component has another guarantee: the sink stops until `resnapshot`".into());
@@ -43,9 +45,11 @@ pub(super) async fn effects(
         ));
     }
     let is_comparable = before.settings.paths_digest() == after.settings.paths_digest();
-    let is_query = |it: &Config| matches!(it.source_settings().objects[..], [ObjectRef::Query(_)]);
+    let is_query =
+        |config: &Config| matches!(config.source_settings().objects[..], [ObjectRef::Query(_)]);
     let is_edited = is_query(now) && is_query(new);
-    let (now, new) = (views(now), views(new));
+    let now = views(now);
+    let new = views(new);
     let follows = after.sink_follows && new.keys().any(|name| now.contains_key(name));
     let or_stop = |effect| {
         if follows {
@@ -104,7 +108,8 @@ async fn effect_of_query(
         let effect = check::effect_of_new_query(&current, &proposed).await?;
         Ok::<_, Box<dyn Error + Send + Sync>>(effect)
     };
-    let (url, mut predicted) = (&now.materialize.url, None);
+    let url = &now.materialize.url;
+    let mut predicted = None;
     if !silent.contains(url) {
         predicted = tokio::time::timeout(LOOKUP_TIMEOUT, predict).await.ok();
     }

@@ -17,10 +17,8 @@ impl ListDocuments for Meilisearch {
                 next: None,
             });
         }
-        let (page, end) = (
-            response.success()?.json::<Value>()?,
-            offset + u64::from(max),
-        );
+        let page = response.success()?.json::<Value>()?;
+        let end = offset + u64::from(max);
         Ok(Page {
             rows: page["results"].to_string(),
             next: (page["total"].as_u64() > Some(end)).then(|| end.to_string().into_bytes()),

@@ -182,7 +182,8 @@ fn settings_are_for_the_indices_with_rows() {
         let found = search.ask("GET", &format!("/{index}"), json!(null)).1;
         found[&index]["settings"]["index"].clone()
     };
-    let (rows, control) = (of("docs"), of("docs-control"));
+    let rows = of("docs");
+    let control = of("docs-control");
     assert!(
         rows["sort"]["field"].to_string().contains("mz_timestamp"),
         "{rows}"

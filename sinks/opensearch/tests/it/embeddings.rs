@@ -27,7 +27,12 @@ impl Service {
             let vector = ['a', 'b'].map(|letter| text.matches(letter).count() as f32 + 0.5);
             json!({ "index": index, "embedding": vector })
         };
-        let (status, body) = if self.fails_at.borrow().iter().any(|it| texts.contains(it)) {
+        let (status, body) = if self
+            .fails_at
+            .borrow()
+            .iter()
+            .any(|text| texts.contains(text))
+        {
             (401, json!({}))
         } else if texts.iter().any(|text| text == "bad") {
             (400, json!({ "error": "too long" }))
@@ -98,7 +103,7 @@ fn only_changed_text_is_embedded_by_updates_restarts_and_snapshots() {
     let rejected: Vec<_> = worker
         .rejected
         .iter()
-        .map(|it| (it.row, &*it.category))
+        .map(|rejection| (rejection.row, &*rejection.category))
         .collect();
     assert_eq!(rejected, [(3, "embedding-refused")]);
     let vectors = search
@@ -212,7 +217,8 @@ fn a_repair_reuses_a_vector_only_if_its_stored_text_and_length_are_right() {
 }
 
 fn repair_after_edit(text: &str, vector: &[u8]) {
-    let (search, rows) = (Search::start(), [("1", Some("aab")), ("2", Some("b"))]);
+    let search = Search::start();
+    let rows = [("1", Some("aab")), ("2", Some("b"))];
     let mut config = config();
     config["routing"] = Value::Null;
     let mut worker = Worker::start(&search, config);
@@ -220,7 +226,8 @@ fn repair_after_edit(text: &str, vector: &[u8]) {
     worker.write(Some(20), &[], []).expect("written");
     let original = search.seen("docs");
     let mut edited = original["2"].clone();
-    (edited["v"], edited["meaning"]) = (json!(text), json!(vector));
+    edited["v"] = json!(text);
+    edited["meaning"] = json!(vector);
     let (status, body) = search.ask("PUT", "/docs/_doc/2", edited);
     assert_eq!(status, 200, "{body}");
     embedded(&search);
@@ -234,9 +241,11 @@ fn repair_after_edit(text: &str, vector: &[u8]) {
 
 #[test]
 fn two_endpoints_with_one_model_name_share_no_vector() {
-    let (search, mut config) = (Search::start(), config());
+    let search = Search::start();
+    let mut config = config();
     let mut second = config["transforms"][0].clone();
-    (second["attribute"], second["endpoint"]) = ("other".into(), format!("{SERVICE}/other").into());
+    second["attribute"] = "other".into();
+    second["endpoint"] = format!("{SERVICE}/other").into();
     config["transforms"] = json!([config["transforms"][0], second]);
     config["fields"]["other"] = json!({ "type": "float" });
     let mut worker = Worker::start(&search, config);

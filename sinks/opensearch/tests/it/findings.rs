@@ -53,7 +53,8 @@ fn every_unusable_column_of_every_view_is_named_with_advice_that_works() {
 
 #[test]
 fn every_changed_type_of_every_view_is_named() {
-    let (search, views) = (Search::start(), [view("a"), view("b")]);
+    let search = Search::start();
+    let views = [view("a"), view("b")];
     Worker::with(&search, &json!({}), &views)
         .write(Some(100), &[0, 1], [])
         .unwrap();
@@ -133,16 +134,15 @@ fn the_server_refuses_a_copy_to_an_unmapped_field_and_a_field_for_metadata() {
 
 #[test]
 fn a_placeholder_in_the_index_is_refused_unless_the_sink_has_used_that_name() {
-    let (search, config) = (Search::start(), json!({ "index": "docs-{tenant}" }));
+    let search = Search::start();
+    let config = json!({ "index": "docs-{tenant}" });
     let (kind, code, message) = told(search.open(&config, &[view("v")]).err().unwrap());
     assert_eq!((kind, &*code), ("permanent", "invalid-config"));
     assert!(message.contains("fills in no placeholders"), "{message}");
 
     // The control index that 0.1.8 has left after its first start.
-    let (index, alias) = (
-        "/docs-%7Btenant%7D-control-0123456789ab",
-        "docs-{tenant}-control",
-    );
+    let index = "/docs-%7Btenant%7D-control-0123456789ab";
+    let alias = "docs-{tenant}-control";
     search.ok(
         "PUT",
         index,

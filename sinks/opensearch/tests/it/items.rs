@@ -189,7 +189,8 @@ fn a_single_row_is_sent_even_if_less_was_refused_for_several() {
         ..Options::default()
     });
     let mut worker = Worker::start(&search, json!({}));
-    let (short, long) = ("x".repeat(300), "x".repeat(1_700));
+    let short = "x".repeat(300);
+    let long = "x".repeat(1_700);
     let keys: Vec<_> = (0..40).map(|n| format!("key-{n}")).collect();
     let rows = keys.iter().map(|key| (key.as_str(), Some(&*short)));
     let rows: Vec<_> = rows.chain([("long", Some(&*long))]).collect();

@@ -63,10 +63,8 @@ fn a_snapshot_deletes_what_killed_workers_left() {
     let search = Search::start();
     Worker::start(&search, json!({})).load(100, &[("a", Some("1"))]);
     let replaced = search.index("docs");
-    let (abandoned, newer) = (
-        replaced.replace("-g2-", "-g9-"),
-        replaced.replace("-e1-", "-e9-"),
-    );
+    let abandoned = replaced.replace("-g2-", "-g9-");
+    let newer = replaced.replace("-e1-", "-e9-");
     for index in [&abandoned, &newer] {
         search.ask("PUT", &format!("/{index}"), json!({}));
     }

@@ -71,7 +71,8 @@ fn numerics_sort_and_filter_as_numbers_and_stay_exact() {
 
 #[test]
 fn an_index_with_numerics_as_keywords_is_used_until_the_next_snapshot() {
-    let (search, ty) = (Search::start(), ColumnType::Numeric(None));
+    let search = Search::start();
+    let ty = ColumnType::Numeric(None);
     // The former default.
     let mut old = worker(&search, ty.clone(), Some(json!({ "type": "keyword" })));
     load(&mut old, 100, &["100"]);

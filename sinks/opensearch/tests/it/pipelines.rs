@@ -166,7 +166,8 @@ fn a_pipeline_that_refuses_everything_stops_the_sink_although_the_batch_has_a_de
 
 #[test]
 fn a_final_pipeline_that_refuses_a_tombstone_is_explained() {
-    let (alone, beside_a_row) = ([("a", None)], [("a", None), ("b", Some("B"))]);
+    let alone = [("a", None)];
+    let beside_a_row = [("a", None), ("b", Some("B"))];
     for rows in [&alone[..], &beside_a_row] {
         let search = Search::start();
         let mut worker = loaded(

@@ -140,7 +140,8 @@ fn an_invalid_edit_is_reported_with_the_reason_of_the_server() {
 #[test]
 fn a_field_limit_that_the_index_exceeds_is_taken_back() {
     const LIMIT: &str = "mapping.total_fields.limit";
-    let (search, enough) = (Search::start(), json!({ LIMIT: 50 }));
+    let search = Search::start();
+    let enough = json!({ LIMIT: 50 });
     snapshot(&search, &enough);
     let mut worker = Worker::start(&search, config(&json!({ LIMIT: 1 })));
     let (_, _, message) = told(worker.change(200, &[("a", None)]).unwrap_err());
@@ -154,7 +155,8 @@ fn a_field_limit_that_the_index_exceeds_is_taken_back() {
 
 #[test]
 fn a_change_of_the_index_itself_is_not_undone() {
-    let (search, settings) = (Search::emulated(), json!({ "max_result_window": 20 }));
+    let search = Search::emulated();
+    let settings = json!({ "max_result_window": 20 });
     snapshot(&search, &settings);
     change_active(&search, "_settings", json!({ "max_result_window": 30 }));
     let logged = restart(&search, &settings);
@@ -169,7 +171,8 @@ fn a_change_of_the_index_itself_is_not_undone() {
 
 #[test]
 fn a_new_setting_is_applied_even_if_the_index_started_with_its_value() {
-    let (search, settings) = (Search::start(), json!({ "number_of_replicas": 1 }));
+    let search = Search::start();
+    let settings = json!({ "number_of_replicas": 1 });
     snapshot(&search, &json!({}));
     // The second round adds the setting again, after it was removed.
     for _ in 0..2 {
@@ -243,7 +246,8 @@ fn an_index_without_a_record_passes_on_nothing_and_its_differences_are_named() {
 
 #[test]
 fn an_upgrade_changes_no_index_without_a_record_but_later_edits_do() {
-    let (search, settings) = (Search::emulated(), json!({ "number_of_replicas": 0 }));
+    let search = Search::emulated();
+    let settings = json!({ "number_of_replicas": 0 });
     snapshot(&search, &settings);
     downgrade(&search, None);
     change_active(&search, "_settings", json!({ "number_of_replicas": 3 }));

@@ -97,7 +97,8 @@ fn a_former_index_that_returns_loses_its_aliases() {
     let (_, holders) = search.ask("GET", "/docs/_alias", Value::Null);
     let former = holders.as_object().unwrap().keys().next().unwrap();
     worker.load(200, &[("new", Some("1"))]);
-    let actions = ["docs", "docs-all"].map(|it| json!({ "add": { "index": former, "alias": it } }));
+    let actions =
+        ["docs", "docs-all"].map(|alias| json!({ "add": { "index": former, "alias": alias } }));
     search.ok("POST", "/_aliases", json!({ "actions": actions }));
     Worker::start(&search, json!({}));
     assert_eq!(ids(&search, "docs"), ["new"]);
@@ -166,7 +167,7 @@ fn mappings_do_not_damage_the_checkpoint() {
             .sink
             .rows(0, None, 9)
             .map(|page| page.rows)
-            .map_err(|it| told(it).1);
+            .map_err(|error| told(error).1);
         assert_eq!(rows.as_deref().map_err(String::as_str), read_back);
     }
 }

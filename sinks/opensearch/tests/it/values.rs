@@ -140,7 +140,8 @@ fn pages_have_every_row_once_although_rows_change_meanwhile() {
         let rows: Vec<_> = keys.iter().map(|key| (key.as_str(), Some("1"))).collect();
         worker.load(100, &rows);
         worker.change(200, &[("03", None)]).expect("deletes");
-        let (mut found, mut after) = (Vec::new(), None);
+        let mut found = Vec::new();
+        let mut after = None;
         loop {
             let page = worker.sink.rows(0, after.as_deref(), 10).expect("a page");
             let rows: Vec<Value> = serde_json::from_str(&page.rows).expect("JSON");

@@ -120,9 +120,14 @@ impl Planner<'_> {
     /// Stops if rows that must stay have no value for the new key. Only the user knows which they are.
     /// With `marks`, the user may move the unmarked ones away, because the snapshot replaces them.
     fn require_key_values(&self, marks: Option<&SoftDelete>) -> Result {
-        let (table, mut key) = (&self.table.sql, self.key());
+        let table = &self.table.sql;
+        let mut key = self.key();
         let admits_null = matches!(self.table.null_key, Some(NullKey::Planned(_)));
-        let marks = marks.or(self.table.soft_delete.as_ref().filter(|_| admits_null));
+        let marks = if admits_null {
+            marks.or(self.table.soft_delete.as_ref())
+        } else {
+            marks
+        };
         if admits_null {
             // NULL is a value of the old key. In a new column, it makes the snapshot delete or mark the row,
             // but a NULL group of that column would overwrite a marked row.
@@ -132,7 +137,8 @@ impl Planner<'_> {
             }
             key.retain(|name| !self.found.primary_key_columns().contains(name));
         }
-        let (mut values, mut statements) = (Vec::new(), Vec::new());
+        let mut values = Vec::new();
+        let mut statements = Vec::new();
         let columns = self.model.columns.iter();
         for new in columns.filter(|new| key.contains(&new.name)) {
             let old = self.relation.column(&new.name);
@@ -141,7 +147,8 @@ impl Planner<'_> {
                 column.name = self.current_name(&column);
                 values.push(quoted(&column.name));
             } else {
-                let (name, ty) = (quoted(&new.name), &new.full_type);
+                let name = quoted(&new.name);
+                let ty = &new.full_type;
                 statements.push(format!("ALTER TABLE {table} ADD COLUMN {name} {ty}"));
             }
             // Without the mark, the values that the user fills in would count as the application's.
@@ -180,7 +187,9 @@ impl Planner<'_> {
             None => ("has application columns or is referenced", "rows"),
         };
         let mut remedy = "set their key with UPDATE after you run";
-        if let Some(SoftDelete { sql, .. }) = marks.filter(|_| self.table.is_counted) {
+        if self.table.is_counted
+            && let Some(SoftDelete { sql, .. }) = marks
+        {
             // Only the sink can compute a digest, but any unique value keeps a marked row.
             remedy = "run";
             statements.push(format!(

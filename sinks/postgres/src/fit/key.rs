@@ -73,7 +73,9 @@ pub(super) fn check_key(table: &mut Table, found: &Relation) -> Result<(), Findi
 }
 
 fn missing_key(table: &Table, found: &Relation) -> Finding {
-    let (sql, names, kind) = (&table.sql, table.key_sql(), found.key_kind());
+    let sql = &table.sql;
+    let names = table.key_sql();
+    let kind = found.key_kind();
     let problem = format!(
         "the table {sql} has no plain primary key or unique constraint on exactly ({names})"
     );
@@ -93,7 +95,8 @@ fn missing_key(table: &Table, found: &Relation) -> Finding {
 
 /// ON CONFLICT refuses a deferrable constraint on the key, even beside one that is not.
 fn deferrable_key(table: &Table, index: &catalog::Index) -> Finding {
-    let (sql, name) = (&table.sql, quoted(&index.name));
+    let sql = &table.sql;
+    let name = quoted(&index.name);
     let kind = match (index.is_primary, index.has_one_null) {
         (true, _) => "PRIMARY KEY",
         (false, true) => "UNIQUE NULLS NOT DISTINCT",

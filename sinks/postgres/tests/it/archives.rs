@@ -55,10 +55,8 @@ fn the_table_of_a_removed_view_is_called_droppable_only_without_marked_rows() {
 #[test]
 #[ignore = "needs PostgreSQL"]
 fn marked_rows_keep_their_times_when_a_column_gains_or_loses_its_time_zone() {
-    let (local, zoned) = (
-        "id integer, at timestamp without time zone",
-        "id integer, at timestamp with time zone",
-    );
+    let local = "id integer, at timestamp without time zone";
+    let zoned = "id integer, at timestamp with time zone";
     let mut world = World::new(t(local), soft(), "");
     world.run(&format!(
         "ALTER DATABASE {} SET timezone = 'Asia/Tokyo'",
@@ -140,7 +138,8 @@ fn a_role_that_does_not_own_the_tables_learns_all_statements_at_once() {
     let views = |columns| Vec::from(["a", "b", "c"].map(|name| view(name, columns, &["id"])));
     let mut world = deployed(views(COLUMNS), defaults(), &["0 + 1|a"]);
     world.disown();
-    (world.config, world.views) = (soft(), views("id integer, v text, w text"));
+    world.config = soft();
+    world.views = views("id integer, v text, w text");
     let (outcome, checked) = world.check();
     assert_eq!(permanent(outcome).0, "ddl-refused");
 

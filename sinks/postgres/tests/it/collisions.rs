@@ -78,7 +78,8 @@ fn the_advice_for_a_swap_under_an_index_that_cannot_be_deferred_works() {
             "DROP INDEX u CASCADE; ALTER TABLE t ADD UNIQUE (v) DEFERRABLE",
         ),
     ] {
-        let (mut world, swap) = (numbers("stop", "CHECK (true)"), ["0 + 1|2", "0 + 2|1"]);
+        let mut world = numbers("stop", "CHECK (true)");
+        let swap = ["0 + 1|2", "0 + 2|1"];
         world.run(index);
         let (_, text) = permanent(world.snapshot(&swap));
         assert!(text.contains(advice), "{text}");

@@ -78,9 +78,11 @@ impl World {
             epoch: 1,
             rows: rows.len() as u64,
             bytes: 0,
-            snapshot_of: (0..self.views.len() as u32)
-                .filter(|_| snapshot.is_some())
-                .collect(),
+            snapshot_of: if snapshot.is_some() {
+                (0..self.views.len() as u32).collect()
+            } else {
+                Vec::new()
+            },
         };
         let settings: Map<_, _> = views.iter().map(|view| self.digests(view)).collect();
         let next = json!({
@@ -92,7 +94,8 @@ impl World {
         let mut batch = TestBatch::new(&self.views, info, &rows, self.in_chunk);
         let sink = self.sink.as_mut().unwrap();
         sink.write(&mut batch, self.checkpoint.as_deref(), &next)?;
-        (self.frontier, self.checkpoint) = (upper, Some(next));
+        self.frontier = upper;
+        self.checkpoint = Some(next);
         Ok(())
     }
 

@@ -228,7 +228,8 @@ fn a_transform_is_added_by_a_snapshot_and_spares_columns_with_values() {
     assert_eq!(world.query(VECTORS), ["1|{1,0}"]);
 
     world.run("INSERT INTO mz_wasm_sink_embeddings VALUES ('test', 'h', ''), ('other', 'h', '')");
-    let (sink, checkpoint) = (world.sink.as_mut().unwrap(), world.checkpoint.clone());
+    let sink = world.sink.as_mut().unwrap();
+    let checkpoint = world.checkpoint.clone();
     sink.retire(&checkpoint.unwrap(), false).unwrap();
     assert_eq!(world.query("SELECT to_regclass('t')"), ["NULL"]);
     assert_eq!(
@@ -254,7 +255,8 @@ fn unusable_transforms_are_refused_at_the_start() {
         let (_, message) = permanent(world.start());
         assert!(message.contains(advice), "{message}");
     }
-    (world.config, world.views) = (config(), vec![view("t", COLUMNS, &[])]);
+    world.config = config();
+    world.views = vec![view("t", COLUMNS, &[])];
     assert!(permanent(world.start()).1.contains("needs a key"));
 }
 
@@ -327,7 +329,8 @@ fn a_repair_restores_the_vector_with_its_text() {
 fn two_endpoints_with_one_model_name_share_no_vector_and_each_keeps_its_own() {
     let mut config = config();
     let mut second = config["transforms"][0].clone();
-    (second["attribute"], second["sources"]) = ("other".into(), json!(["likes"]));
+    second["attribute"] = "other".into();
+    second["sources"] = json!(["likes"]);
     second["endpoint"] = "https://other.test".into();
     config["transforms"].as_array_mut().unwrap().push(second);
     config["tables"]["t"]["types"]["other"] = "real[]".into();
@@ -349,10 +352,8 @@ fn two_endpoints_with_one_model_name_share_no_vector_and_each_keeps_its_own() {
 fn a_repair_embeds_only_wrong_texts_and_does_so_in_its_preparation() {
     let rows = ["0 + 1|aab|0", "0 + 2|bb|0", "0 + 3|a|0"];
     let mut world = deployed(t(COLUMNS), config(), &rows);
-    let (all, embedded) = (
-        "SELECT * FROM t WHERE id < 4 ORDER BY id",
-        world.server.service.embedded.clone(),
-    );
+    let all = "SELECT * FROM t WHERE id < 4 ORDER BY id";
+    let embedded = world.server.service.embedded.clone();
     let original = world.query(all);
     world.run("UPDATE t SET likes = 7; UPDATE t SET body = 'x', meaning = '{9,9}' WHERE id = 2; DELETE FROM t WHERE id = 3");
     let damaged = world.query(all);

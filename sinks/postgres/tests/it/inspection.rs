@@ -186,7 +186,8 @@ fn a_missing_column_is_an_error_unless_a_snapshot_will_add_it() {
 #[ignore = "needs PostgreSQL"]
 fn the_table_of_another_sink_gets_no_fix() {
     let mut world = deployed(t(COLUMNS), defaults(), &["0 + 1|1"]);
-    (world.sink_id, world.views) = ("other", t("j text"));
+    world.sink_id = "other";
+    world.views = t("j text");
     let (outcome, findings) = world.check();
     assert_eq!(permanent(outcome).0, "table-taken");
     assert_eq!(script(&findings), ";");

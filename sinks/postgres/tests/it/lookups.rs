@@ -75,8 +75,10 @@ fn assert_linear_work() {
     let mut world = World::new(Vec::new(), defaults(), keep);
     // Each shape meets all statistics, with and without other indexes. The rest rotates.
     for case in (0..SHAPES.len() * STATISTICS.len() * 2).filter(is_in_share) {
-        let ((key, shape), statistics) = (SHAPES[case / 8], STATISTICS[case % 4]);
-        let (indexes, writer) = (["", OTHER_INDEXES][case / 4 % 2], WRITERS[case % 3]);
+        let (key, shape) = SHAPES[case / 8];
+        let statistics = STATISTICS[case % 4];
+        let indexes = ["", OTHER_INDEXES][case / 4 % 2];
+        let writer = WRITERS[case % 3];
         let is_archive = case % 4 == 2 || (case / 8 + case / 4 + case) % 2 == 1;
         let create = format!(
             "CREATE TABLE t (a int, b int, c int, v text, gone timestamptz, {shape}; {indexes}; {writer}"

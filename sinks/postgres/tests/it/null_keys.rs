@@ -220,7 +220,8 @@ fn a_primary_key_that_others_need_stays_and_the_remedy_works() {
         let mut world = World::new(t("g text, n integer"), defaults(), before);
         world.deploy(&["0 + a|1"]).unwrap();
         world.run(after);
-        let (constraints, changes) = (world.query(CONSTRAINTS), ["0 + NULL|2", "0 + a|3"]);
+        let constraints = world.query(CONSTRAINTS);
+        let changes = ["0 + NULL|2", "0 + a|3"];
         let (code, text) = permanent(world.write(&changes));
         assert_eq!(code, "null-in-key");
         assert!(

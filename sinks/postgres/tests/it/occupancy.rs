@@ -70,7 +70,8 @@ fn a_repair_lets_the_sink_continue_after_a_truncation_and_a_replay_does_not() {
         world.snapshot(&["0 + 1|a"]).unwrap();
         world.run("TRUNCATE t");
         permanent(world.write(&[]));
-        let (frontier, next) = (world.frontier, json!({ "nonce": nonce }).to_string());
+        let frontier = world.frontier;
+        let next = json!({ "nonce": nonce }).to_string();
         let info = Info {
             lower: frontier - 1,
             upper: frontier,
@@ -103,7 +104,8 @@ fn the_record_commits_with_the_rows_and_the_checkpoint() {
     world.server.disconnect();
 
     // The commit succeeds, and its worker does not learn that.
-    let (before, mut other) = (world.checkpoint.clone(), world.sink.take());
+    let before = world.checkpoint.clone();
+    let mut other = world.sink.take();
     world.start().unwrap();
     world.write(&["0 - 1"]).unwrap();
     assert_ne!(world.checkpoint, before);
@@ -178,10 +180,8 @@ fn a_checkpoint_table_that_must_stay_as_it_is_still_works() {
 fn an_archive_whose_highest_keys_are_marked_still_has_rows() {
     let rows = Vec::from_iter((1..=150).map(|id| format!("0 + {id}|a")));
     let deletes = Vec::from_iter((2..=150).map(|id| format!("0 - {id}")));
-    let (rows, deletes) = (
-        rows.iter().map(String::as_str),
-        deletes.iter().map(String::as_str),
-    );
+    let rows = rows.iter().map(String::as_str);
+    let deletes = deletes.iter().map(String::as_str);
     let config = json!({ "soft_delete_column": "gone" });
     let mut world = deployed(t(COLUMNS), config, &Vec::from_iter(rows));
     world.write(&Vec::from_iter(deletes)).unwrap();

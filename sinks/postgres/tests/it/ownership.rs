@@ -148,7 +148,9 @@ fn a_table_of_another_sink_is_refused_whatever_it_holds() {
         ("u", named, &[], NARROW),
     ] {
         let mut world = deployed(vec![view(first, NARROW, &["id"])], config, rows);
-        (world.sink_id, world.views, world.config) = ("second", t(second), defaults());
+        world.sink_id = "second";
+        world.views = t(second);
+        world.config = defaults();
         let (code, text) = permanent(world.deploy_from("other", &[]));
         assert_eq!(code, "table-taken", "{text}");
         assert!(
@@ -170,7 +172,8 @@ fn a_table_is_free_if_the_other_sink_has_another_name_or_is_deleted() {
         json!({ "tables": { "t": { "name": "t2" } } }),
         &[],
     );
-    (world.sink_id, world.config) = ("second", defaults());
+    world.sink_id = "second";
+    world.config = defaults();
     world.deploy_from("other", &[]).unwrap();
     world.sink_id = "third";
     let (_, text) = permanent(world.deploy(&[]));
@@ -183,7 +186,8 @@ fn a_table_is_free_if_the_other_sink_has_another_name_or_is_deleted() {
 fn an_added_view_or_a_new_name_does_not_take_a_table_over() {
     for rows in [&[][..], &["0 + 1|a"]] {
         let mut world = deployed(t(NARROW), defaults(), rows);
-        (world.sink_id, world.views) = ("second", vec![view("u", NARROW, &["id"])]);
+        world.sink_id = "second";
+        world.views = vec![view("u", NARROW, &["id"])];
         world.deploy_from("other", &[]).unwrap();
         world.views.extend(t(NARROW));
         assert_eq!(permanent(world.deploy_from("other", &[])).0, "table-taken");

@@ -71,7 +71,8 @@ impl Case<'_> {
 
     fn create(&mut self) {
         let count = 1 + self.below(4);
-        let (mut sql, mut keys) = (String::new(), String::new());
+        let mut sql = String::new();
+        let mut keys = String::new();
         for at in 0..count {
             let unique = UNIQUE[self.below(UNIQUE.len())];
             sql += &format!(
@@ -119,7 +120,8 @@ impl Case<'_> {
     /// Moves the views to another state in which all foreign keys hold.
     fn change_views(&mut self) {
         for table in 0..self.tables.len() {
-            let (old, mut freed) = (self.ids(table), Vec::new());
+            let old = self.ids(table);
+            let mut freed = Vec::new();
             for id in &old {
                 let key = (table, *id);
                 let other = (table, old[self.below(old.len())]);
@@ -140,8 +142,10 @@ impl Case<'_> {
             for id in (0..8).filter(|id| !old.contains(id)) {
                 if self.below(2) == 0 {
                     self.last_value += 1;
-                    let reused = freed.pop().filter(|_| !self.has_bad_rows);
-                    let value = reused.unwrap_or_else(|| self.last_value.to_string());
+                    let value = match freed.pop() {
+                        Some(reused) if !self.has_bad_rows => reused,
+                        _ => self.last_value.to_string(),
+                    };
                     let row = [&value, "ok", "NULL", "NULL"].map(String::from);
                     self.views.insert((table, id), row.into());
                 }
@@ -211,7 +215,8 @@ impl Case<'_> {
             .commit_with(&rows, snapshots, if is_repair { 0 } else { 10 })
             .unwrap();
 
-        let (after, mut expected) = (self.stored("t"), self.views.clone());
+        let after = self.stored("t");
+        let mut expected = self.views.clone();
         assert!(self.world.rejected.is_empty() || self.has_bad_rows && !is_repair);
         // A rejected update keeps its old row, and that row keeps its ancestors.
         let rejected = self

@@ -55,7 +55,7 @@ fn schema() -> impl Strategy<Value = String> {
             let parent = (0..at).rfind(|parent| !tables[*parent][0].contains("DEFERRABLE"));
             let features = features
                 .iter()
-                .filter(|it| parent.is_some() || !it.contains('^'));
+                .filter(|feature| parent.is_some() || !feature.contains('^'));
             let create = "CREATE TABLE # (k int, up int, v text, own text);
                 INSERT INTO # VALUES (1, 1, 'a', 'x'), (2, 2, 'b', 'y')";
             for statement in [&create].into_iter().chain(features) {

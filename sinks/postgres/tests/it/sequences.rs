@@ -225,7 +225,8 @@ fn changes_use_the_index_of_the_key_whatever_its_collation() {
                 (0..count).map(|n| format!("0 + {}|{name}", key.replace('#', &n.to_string()))),
             )
         };
-        let (old, new) = (rows(4000, "old"), rows(500, "new"));
+        let old = rows(4000, "old");
+        let new = rows(500, "new");
         world
             .snapshot(&Vec::from_iter(old.iter().map(String::as_str)))
             .unwrap();

@@ -111,7 +111,8 @@ impl Log for Server {
     fn log(&self, level: Level, message: &str, fields: &[(&str, &str)]) {
         match *fields {
             [("mz:finding", sql)] => {
-                let (text, sql) = (message.into(), sql.into());
+                let text = message.into();
+                let sql = sql.into();
                 // The host also lists a finding only once.
                 let mut findings = self.findings.lock().unwrap();
                 if findings.iter().all(|known| known.text != message) {
@@ -165,14 +166,15 @@ pub struct Open {
 impl Open {
     /// Rehearses a statement under `EXPLAIN ANALYZE`, if reads are counted.
     fn count_reads(&self, statement: &Statement) {
-        let (sql, mut reads) = (&statement.sql, self.server.reads.lock().unwrap());
+        let sql = &statement.sql;
+        let mut reads = self.server.reads.lock().unwrap();
         let is_query = ["SELECT", "INSERT", "UPDATE", "DELETE", "MERGE", "WITH"]
             .iter()
             .any(|verb| sql.starts_with(verb));
-        let Some(reads) = reads
-            .as_mut()
-            .filter(|_| is_query && sql.contains(r#""public"."t""#))
-        else {
+        if !is_query || !sql.contains(r#""public"."t""#) {
+            return;
+        }
+        let Some(reads) = reads.as_mut() else {
             return;
         };
         let explain = Statement {
@@ -191,7 +193,8 @@ impl Open {
 
 /// The most rows that a node of a plan has returned or discarded.
 fn most_rows(plan: &Outcome) -> f64 {
-    let (mut most, mut loops) = (0.0_f64, 0.0);
+    let mut most = 0.0_f64;
+    let mut loops = 0.0;
     for line in plan.rows.iter().flatten() {
         let Value::Text(line) = line else { continue };
         let after = |prefix| {
@@ -199,7 +202,11 @@ fn most_rows(plan: &Outcome) -> f64 {
             rest.split([' ', ')']).next()?.parse::<f64>().ok()
         };
         loops = after(" loops=").unwrap_or(loops);
-        let removed = after(": ").filter(|_| line.contains("Rows Removed by"));
+        let removed = if line.contains("Rows Removed by") {
+            after(": ")
+        } else {
+            None
+        };
         most = most.max(after("(actual rows=").or(removed).unwrap_or_default() * loops);
     }
     most

@@ -184,7 +184,8 @@ fn without_the_setting_nothing_is_written_until_the_marked_rows_are_purged() {
         ("successor", json!({ "on_existing": "replace" })),
     ] {
         let mut world = archive();
-        (world.sink_id, world.config) = (sink_id, config);
+        world.sink_id = sink_id;
+        world.config = config;
         assert_eq!(permanent(world.warnings().map(drop)).0, "marked-rows");
         let (code, text) = permanent(world.deploy(&["0 + 1|c"]));
         assert_eq!(code, "marked-rows");
@@ -365,7 +366,8 @@ fn marked_rows_stay_protected_after_the_comment_is_replaced() {
     ] {
         let mut world = archive();
         world.run(COMMENT);
-        (world.sink_id, world.config) = (sink_id, config);
+        world.sink_id = sink_id;
+        world.config = config;
         let (code, text) = permanent(world.deploy(&["0 + 1|c"]));
         assert_eq!(code, "marked-rows");
         assert_eq!(world.query(ALL), ["1|a|f", "2|b|t"]);
@@ -407,7 +409,8 @@ fn a_changed_key_overwrites_a_marked_row_only_with_the_consent_of_the_user() {
         let mut world = archive();
         world.run("ALTER TABLE t ADD UNIQUE (v)");
         world.config["on_existing"] = "replace".into();
-        (world.sink_id, world.views) = (sink_id, vec![view("t", COLUMNS, &["v"])]);
+        world.sink_id = sink_id;
+        world.views = vec![view("t", COLUMNS, &["v"])];
         assert_eq!(permanent(world.deploy(&["0 + 5|b"])).0, "marked-rows");
         assert_eq!(world.query(ALL), ["1|a|f", "2|b|t"]);
         world.accept_new_key(&["0 + 5|b"]);

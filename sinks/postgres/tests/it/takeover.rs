@@ -45,7 +45,8 @@ impl World {
     }
 
     fn deploy_as(&mut self, sink_id: &'static str, config: Value, rows: &[&str]) -> Outcome {
-        (self.sink_id, self.config) = (sink_id, config);
+        self.sink_id = sink_id;
+        self.config = config;
         self.deploy(rows)
     }
 
@@ -62,7 +63,8 @@ impl World {
             committed: Some(self.frontier),
             ..Info::default()
         };
-        let (held, mut batch) = (held.to_string(), TestBatch::new(&[], info, &[], 1));
+        let held = held.to_string();
+        let mut batch = TestBatch::new(&[], info, &[], 1);
         sink.write(&mut batch, self.checkpoint.as_deref(), &held)
             .unwrap();
         sink.retire(&held, keep_data).unwrap();

@@ -78,7 +78,8 @@ fn every_recorded_value_comes_back_as_it_was() {
 #[ignore = "needs PostgreSQL"]
 fn every_recorded_value_comes_back_as_it_was_from_a_table_of_its_own() {
     let (recorded, rows) = recorded();
-    let (mut views, mut all) = (Vec::new(), Vec::new());
+    let mut views = Vec::new();
+    let mut all = Vec::new();
     for (at, column) in recorded.columns.iter().enumerate().skip(1) {
         let mut alone = view(&format!("of_{}", column.name), "n0 integer", &["n0"]);
         alone.columns.push(column.clone());

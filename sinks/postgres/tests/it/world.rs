@@ -117,7 +117,11 @@ impl World {
     }
 
     pub fn commit(&mut self, rows: &[Row], is_snapshot: bool) -> Outcome {
-        let snapshot_of = (0..self.views.len() as u32).filter(|_| is_snapshot);
+        let snapshot_of = 0..if is_snapshot {
+            self.views.len() as u32
+        } else {
+            0
+        };
         self.commit_with(rows, snapshot_of.collect(), 10)
     }
 
@@ -166,7 +170,8 @@ impl World {
     pub fn rows(&self, changes: &[impl AsRef<str>]) -> Vec<Row> {
         let row = |change: &str| {
             let mut parts = change.splitn(3, ' ');
-            let (view, op) = (parts.next().unwrap(), parts.next().unwrap());
+            let view = parts.next().unwrap();
+            let op = parts.next().unwrap();
             let (op, time) = op.split_once('@').unwrap_or((op, "0"));
             let value = |text: &str| (text != "NULL").then(|| text.to_owned());
             Row {
@@ -212,7 +217,8 @@ impl World {
     /// All rows of a view, read back in pages of this size.
     pub fn read_back(&mut self, view: usize, page: u32) -> Vec<Value> {
         let sink = self.sink.as_mut().unwrap();
-        let (mut rows, mut after) = (Vec::new(), None);
+        let mut rows = Vec::new();
+        let mut after = None;
         loop {
             let found = sink.rows(view, after.as_deref(), page).unwrap();
             let json = found.rows.replacen(r#""mz:rejected":"absent","#, "", 1);

@@ -79,7 +79,8 @@ fn attempt(
 ) -> Vec<u64> {
     acknowledged.check(store, None, false).expect("not a skip");
     let mut write = Write::begin(store, None, "next").expect("a write");
-    let (mut positions, mut rows) = (Positions::default(), Rows::default());
+    let mut positions = Positions::default();
+    let mut rows = Rows::default();
     for position in [0, 2, 3] {
         write.flush().expect("a piece");
         positions.push("s", position);
@@ -112,7 +113,8 @@ fn nothing_is_acknowledged_without_proof_that_redis_still_has_it() {
 
 #[test]
 fn a_batch_is_not_skipped_while_acknowledged_entries_are_lost() {
-    let (primary, mut acknowledged) = (Primary::default(), Acknowledged::default());
+    let primary = Primary::default();
+    let mut acknowledged = Acknowledged::default();
     let mut store = open(&primary);
     assert_eq!(attempt(&mut store, &mut acknowledged, |_| {}), [0, 2]);
     assert!(acknowledged.check(&store, None, true).is_ok());

@@ -153,7 +153,8 @@ impl<H: Redis + Log> Write<'_, H> {
                 own.owned.extend(rows);
                 own.record.displaced_by = None;
                 self.store_ownership(Some(&own.owned), &own.record)?;
-                (self.has_claimed, self.store.has_claimed) = (true, true);
+                self.has_claimed = true;
+                self.store.has_claimed = true;
                 Ok(())
             }
             // A claim that stays published would block other sinks.
@@ -246,7 +247,8 @@ impl<H: Redis + Log> Write<'_, H> {
             let is_takeover = new.iter().any(|new| peer.overlaps(new));
             let is_denied = unless_denied(self.displace(peer, &wanted))?.is_none();
             if is_denied && is_takeover {
-                let (id, key) = (&peer.id, state_key(&peer.id));
+                let id = &peer.id;
+                let key = state_key(&peer.id);
                 return Err(Error::permanent(
                     "redis-denied",
                     format!(
@@ -358,7 +360,8 @@ fn refusal(own: &Owner, peer: &Owner, pattern: &Pattern, is_replacing: bool) -> 
     if !is_owned && !overlaps(&peer.record.claiming) {
         return None;
     }
-    let (view, glob) = (&pattern.view, pattern.glob());
+    let view = &pattern.view;
+    let glob = pattern.glob();
     let (keys, setting) = if pattern.is_stream() {
         (
             format!("the stream `{glob}`"),

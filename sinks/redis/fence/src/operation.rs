@@ -74,7 +74,9 @@ pub(crate) fn eval(
     header: &[&str],
     operations: Vec<Operation>,
 ) -> Command {
-    let (mut keys, mut plan, mut arguments) = (vec![fence], Vec::new(), Vec::new());
+    let mut keys = vec![fence];
+    let mut plan = Vec::new();
+    let mut arguments = Vec::new();
     for Operation {
         key,
         action,

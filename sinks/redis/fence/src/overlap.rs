@@ -35,12 +35,14 @@ impl Step {
 
 /// Whether a key matches both expressions. This searches the product of their automata.
 pub(crate) fn intersect(a: &[Step], b: &[Step]) -> bool {
-    let (mut pending, mut visited) = (vec![(0, 0)], BTreeSet::new());
+    let mut pending = vec![(0, 0)];
+    let mut visited = BTreeSet::new();
     while let Some((i, j)) = pending.pop() {
         if !visited.insert((i, j)) {
             continue;
         }
-        let (x, y) = (a.get(i).copied(), b.get(j).copied());
+        let x = a.get(i).copied();
+        let y = b.get(j).copied();
         pending.extend(x.is_some_and(Step::repeats).then_some((i + 1, j)));
         pending.extend(y.is_some_and(Step::repeats).then_some((i, j + 1)));
         match (x, y) {

@@ -211,7 +211,8 @@ impl<H: Redis> Store<H> {
         count: usize,
         ignored: &BTreeSet<String>,
     ) -> Result<Peers> {
-        let (mut peers, mut ids) = (Peers::default(), BTreeSet::new());
+        let mut peers = Peers::default();
+        let mut ids = BTreeSet::new();
         let glob = format!("{KEY_PREFIX}*");
         for _ in 0..pages {
             if cursor.is_none() {

@@ -31,8 +31,10 @@ struct Field {
 /// Splits a template into its literals, and the names between them.
 pub fn split_template(template: &str) -> Result<(Vec<String>, Vec<&str>), &'static str> {
     const BRACES: &str = "has an unmatched brace; write {{ and }} for literal braces";
-    let (mut literals, mut literal, mut names, mut rest) =
-        (Vec::new(), String::new(), Vec::new(), template);
+    let mut literals = Vec::new();
+    let mut literal = String::new();
+    let mut names = Vec::new();
+    let mut rest = template;
     while let Some(at) = rest.find(['{', '}']) {
         literal += &rest[..at];
         rest = &rest[at..];
@@ -105,11 +107,10 @@ impl Pattern {
 
     /// The byte that ends a value, unless it is the last.
     fn separator(&self, index: usize) -> Option<u8> {
-        self.fields[index]
-            .suffix
-            .bytes()
-            .next()
-            .filter(|_| index + 1 < self.fields.len())
+        if index + 1 >= self.fields.len() {
+            return None;
+        }
+        self.fields[index].suffix.bytes().next()
     }
 
     /// Makes a key. `value` appends the text of a field, or returns false if it has none.
@@ -294,7 +295,8 @@ mod tests {
             ("user:{n}", "user:1{n}", false),
             ("user:{n}", "user:{n}", false),
         ] {
-            let (first, second) = (pattern(a).expect(a), pattern(b).expect(b));
+            let first = pattern(a).expect(a);
+            let second = pattern(b).expect(b);
             assert_eq!(
                 [first.is_disjoint(&second), second.is_disjoint(&first)],
                 [is_disjoint; 2],

@@ -80,8 +80,8 @@ impl Receipt {
         if let Some(latest) = later
             .0
             .values()
-            .map(|it| &it.piece)
-            .find(|it| it.fence.is_none())
+            .map(|entry| &entry.piece)
+            .find(|entry| entry.fence.is_none())
         {
             // On one primary, all streams share one token.
             for appended in self.0.values_mut() {

@@ -26,7 +26,8 @@ impl HashingPolicy {
     }
 
     fn tag(self, key: &[u8]) -> Option<&[u8]> {
-        let (is_open, is_close) = (|byte: &u8| *byte == b'{', |byte: &u8| *byte == b'}');
+        let is_open = |byte: &u8| *byte == b'{';
+        let is_close = |byte: &u8| *byte == b'}';
         match self {
             Self::FirstTag => {
                 let rest = &key[key.iter().position(is_open)? + 1..];
@@ -49,7 +50,8 @@ pub(crate) struct Tags(Vec<Option<u32>>);
 
 impl Tags {
     pub(crate) fn new() -> Self {
-        let (mut tags, mut missing) = (vec![None; usize::from(SLOTS)], SLOTS);
+        let mut tags = vec![None; usize::from(SLOTS)];
+        let mut missing = SLOTS;
         let mut number = 0_u32;
         while missing > 0 {
             let tag = &mut tags[usize::from(hash(number.to_string().as_bytes()))];

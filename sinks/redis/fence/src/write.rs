@@ -107,7 +107,8 @@ impl<'a, H: Redis> Write<'a, H> {
 
     /// Adds an operation. Sends the earlier ones if it does not fit into their piece.
     pub fn push(&mut self, operation: Operation) -> Result {
-        let (words, bytes) = (operation.words(), operation.bytes());
+        let words = operation.words();
+        let bytes = operation.bytes();
         if self.words + words > PIECE_WORDS || self.bytes + bytes > PIECE_BYTES {
             self.start_piece()?;
         }
@@ -128,7 +129,8 @@ impl<'a, H: Redis> Write<'a, H> {
         let operations = self.take();
         let piece = vec![self.piece(["", "", ""], operations, false)];
         self.finish_pieces(WINDOW - 1)?;
-        let (host, connection) = (&self.store.host, &self.store.connection);
+        let host = &self.store.host;
+        let connection = &self.store.connection;
         let started = if self.started.is_empty() {
             // This discards the replies that a failed attempt has left unread.
             host.start_pipeline(connection, piece)
@@ -236,9 +238,10 @@ impl<'a, H: Redis> Write<'a, H> {
 
     /// Fences the attempts of another sink below `ticket` out of every slot of a cluster.
     pub(crate) fn fence_out(&self, id: &str, ticket: &str) -> Result {
-        let (Some(tags), state) = (&self.store.tags, state_key(id)) else {
+        let Some(tags) = &self.store.tags else {
             return Ok(());
         };
+        let state = state_key(id);
         let source = memory::script(SLOT, self.store.is_full);
         let script = |slot| {
             operation::eval(
@@ -369,7 +372,8 @@ impl<'a, H: Redis> Write<'a, H> {
         let ownership = owner.map(|owner| serde_json::to_string(&owner.record));
         let ownership = ownership.transpose()?.unwrap_or_default();
         self.store_copies(owned.as_deref())?;
-        let (mut operations, mut is_forced) = (self.take(), false);
+        let mut operations = self.take();
+        let mut is_forced = false;
         if self.store.is_full {
             let (fitting, growing) = self.store.split_by_growth(operations)?;
             is_forced = growing.is_empty();
@@ -387,7 +391,8 @@ impl<'a, H: Redis> Write<'a, H> {
     }
 
     fn take(&mut self) -> Vec<Operation> {
-        (self.words, self.bytes) = (0, 0);
+        self.words = 0;
+        self.bytes = 0;
         std::mem::take(&mut self.pending)
     }
 
@@ -434,8 +439,10 @@ impl<'a, H: Redis> Write<'a, H> {
             return Ok(());
         };
         self.pieces += 1;
-        let (fence, mut scripts) = (self.fence(self.pieces), Vec::new());
-        let (source, mut entries) = (memory::script(SLOT, is_forced), Vec::new());
+        let fence = self.fence(self.pieces);
+        let mut scripts = Vec::new();
+        let source = memory::script(SLOT, is_forced);
+        let mut entries = Vec::new();
         for (slot, operations) in by_slot {
             let has_operations = !operations.is_empty();
             let previous = has_operations

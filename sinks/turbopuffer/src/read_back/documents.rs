@@ -73,7 +73,8 @@ impl<'de> Visitor<'de> for DocumentSeed<'_> {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut object: A) -> Result<Document, A::Error> {
-        let (names, mut expected) = (self.0, 0);
+        let names = self.0;
+        let mut expected = 0;
         let mut values = Vec::with_capacity(names.len());
         while let Some(position) = object.next_key_seed(NameSeed { names, expected })? {
             values.resize_with(names.len(), || None);

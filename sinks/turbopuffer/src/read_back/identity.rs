@@ -14,7 +14,12 @@ const WRONG_KEY: &str = "(key attributes that do not match the id)";
 /// The row of a document. If its key attributes do not match its id, the row has the key that the id
 /// spells and is marked, so that it differs and a repair reaches it. `None` if the id spells no key.
 pub(super) fn identified(table: &Table, id: &Value, mut row: PageRow) -> Option<PageRow> {
-    let attribute = |column: &usize| table.attributes.iter().find(|it| it.column == *column);
+    let attribute = |column: &usize| {
+        table
+            .attributes
+            .iter()
+            .find(|attribute| attribute.column == *column)
+    };
     let key = Vec::from_iter(table.key.iter().filter_map(attribute));
     if key.is_empty() {
         // Only the id stores the key.
@@ -27,10 +32,10 @@ pub(super) fn identified(table: &Table, id: &Value, mut row: PageRow) -> Option<
     });
     let parts: Option<Vec<String>> = parts.collect();
     // Only these encodings are read back with the same spelling that they have in an id.
-    let is_comparable = key.iter().all(|it| {
-        !it.is_lossy()
+    let is_comparable = key.iter().all(|attribute| {
+        !attribute.is_lossy()
             && matches!(
-                it.encoding,
+                attribute.encoding,
                 Encoding::Text | Encoding::Integer | Encoding::Unsigned
             )
     });
@@ -47,7 +52,7 @@ pub(super) fn identified(table: &Table, id: &Value, mut row: PageRow) -> Option<
         (0..key.len()).map(|position| key_part(&id_text, position, key.len()).map(str::to_owned));
     let parts = parts
         .collect::<Option<Vec<_>>>()
-        .filter(|it| id_of(it) == id_text)?;
+        .filter(|values| id_of(values) == id_text)?;
     for (position, part) in parts.iter().enumerate() {
         let value = match key[position].encoding {
             Encoding::Integer | Encoding::Unsigned => integer(part)?,

@@ -73,7 +73,8 @@ impl Part<'_> {
 impl<'a, H: Http + Clock + Log> Writes<'a, H> {
     /// Adds the texts of a part to requests, as far as the token rate allows.
     pub(super) fn queue_texts(&mut self, mut part: Part<'a>) {
-        let (table, chunk) = (part.table, part.input.chunk.clone());
+        let table = part.table;
+        let chunk = part.input.chunk.clone();
         if self.embeddings.chunk.as_ptr() != Rc::as_ptr(&chunk) {
             self.embeddings.chunk = Rc::downgrade(&chunk);
             self.embeddings.queue.seal();
@@ -156,7 +157,9 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
         batch: &mut B,
     ) -> Result<(), Unsent> {
         for (destination, result) in results {
-            let (part, row, transform) = (destination.part, destination.row, destination.transform);
+            let part = destination.part;
+            let row = destination.row;
+            let transform = destination.transform;
             let unflushed = &mut self.embeddings.unflushed;
             if unflushed.last().map(Weak::as_ptr) != Some(Rc::as_ptr(&part)) {
                 unflushed.push(Rc::downgrade(&part));

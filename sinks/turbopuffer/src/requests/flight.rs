@@ -76,7 +76,8 @@ impl<'a, H: Http + Clock + Log, B: Batch> RequestLoop<'a, H, B> for Writes<'a, H
                 self.client
                     .waits_for_quota
                     .update(|waits| waits || self.started > 1);
-                (self.bytes_per_row, job.body) = (bytes / rows, body);
+                self.bytes_per_row = bytes / rows;
+                job.body = body;
                 self.requests.waiting.push_front(job);
             } else if rows > 1 {
                 self.requests.split(job, rows / 2);
@@ -100,7 +101,8 @@ impl<'a, H: Http + Clock + Log, B: Batch> RequestLoop<'a, H, B> for Writes<'a, H
         if job.write.is_embedded(&job.rows) {
             self.takeover.check()?;
         }
-        let (bytes, body) = (job.body.len(), std::mem::take(&mut job.body));
+        let bytes = job.body.len();
+        let body = std::mem::take(&mut job.body);
         let name = &job.write.input.place.name;
         let writing = self.client.start_write(name, body, Operation::WriteRows);
         Ok(Some((writing, bytes)))
@@ -111,7 +113,8 @@ impl<'a, H: Http + Clock + Log, B: Batch> RequestLoop<'a, H, B> for Writes<'a, H
         request: InFlight<Job<'a>, Self::Pending>,
         batch: &mut B,
     ) -> Result<(), Unsent> {
-        let (mut job, round) = (request.job, request.round);
+        let mut job = request.job;
+        let round = request.round;
         let response = request.pending.wait();
         match response.as_ref().err().and_then(Trouble::passing) {
             Some(failure)
@@ -136,7 +139,9 @@ impl<'a, H: Http + Clock + Log, B: Batch> RequestLoop<'a, H, B> for Writes<'a, H
         if job.is_patch() {
             return self.receive_patch(job, response, batch);
         }
-        let (write, input, rows) = (&job.write, &job.write.input, &job.rows);
+        let write = &job.write;
+        let input = &job.write.input;
+        let rows = &job.rows;
         let written = match response {
             Ok(written) => written.rows_upserted.unwrap_or(0),
             Err(Trouble::RowsRejected(..)) => {

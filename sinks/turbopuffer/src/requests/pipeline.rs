@@ -179,9 +179,12 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
         part: Part<'a>,
         batch: &mut B,
     ) -> Result<(), Unsent> {
-        let (table, input, made) = (part.table, &part.input, Rc::new(part.made));
+        let table = part.table;
+        let input = &part.input;
+        let made = Rc::new(part.made);
         // A request has a vector column for all of its rows or for none.
-        let (mut groups, mut rejected) = (BTreeMap::<u32, Vec<u32>>::new(), Vec::new());
+        let mut groups = BTreeMap::<u32, Vec<u32>>::new();
+        let mut rejected = Vec::new();
         for row in part.rows {
             if made.contains_key(&row) {
                 let columns = encode::native_columns(&made, row);

@@ -64,7 +64,8 @@ impl<H: Http + Clock + Log> Writes<'_, H> {
             let body = upsert(table, document, self.stamp.written_at_ms)?;
             let body = self.sink.schemas.adapt(table, &place.name, body);
             let written = self.with_retries(table, || {
-                let (name, body) = (&place.name, body.clone());
+                let name = &place.name;
+                let body = body.clone();
                 let written = self.client.start_write(name, body, Operation::Probe).wait();
                 may_arrive_late |= document == Document::Live
                     && matches!(written, Err(Trouble::MaybeProcessed(_)));

@@ -24,7 +24,8 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
     /// Records a successful request.
     pub(super) fn accepted(&mut self, write: &Write<'_>, rows: &[u32], batch: &mut impl Batch) {
         write.row_limit(rows).succeeded(rows.len());
-        let (chunk, place) = (&write.input.chunk, &write.input.place);
+        let chunk = &write.input.chunk;
+        let place = &write.input.place;
         // This restarts the host's idle timeout. One row suffices, and those of a tenant are scattered.
         if let [row, ..] = rows {
             batch.acknowledge(chunk.position(*row as usize), 1);
@@ -52,15 +53,18 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
         rows: &[u32],
         batch: &mut B,
     ) -> Result<(), Unsent> {
-        let (table, view) = (write.table, write.input.chunk.view());
-        let (place, row_limit) = (&write.input.place, write.row_limit(rows));
+        let table = write.table;
+        let view = write.input.chunk.view();
+        let place = &write.input.place;
+        let row_limit = write.row_limit(rows);
         let mut parts = Parts::new(rows, usize::MAX);
         // A single row is sent again, in case the error has passed.
         if !self.probe(view, place)? && rows.len() > 1 {
             parts = Parts::new(&[], 1);
             let _ = parts.halve(rows);
         }
-        let (mut failed_alone, mut largest_accepted) = (0, 0);
+        let mut failed_alone = 0;
+        let mut largest_accepted = 0;
         while let Some(part) = parts.next() {
             if part.len() > row_limit.get() && parts.halve(part).is_ok() {
                 continue;

@@ -55,7 +55,11 @@ impl<'a> Lookup<'a> {
             .transforms
             .iter()
             .flat_map(Embedder::source_columns);
-        let columns = Vec::from_iter(columns.filter(|_| is_repair));
+        let columns = if is_repair {
+            Vec::from_iter(columns)
+        } else {
+            Vec::new()
+        };
         // turbopuffer returns other types in another notation.
         let is_text = |attribute: &&Attribute| {
             columns.contains(&attribute.column) && attribute.encoding.is_string()
@@ -75,7 +79,8 @@ impl<'a> Lookup<'a> {
     }
 
     fn query(&self) -> Result<Value, Error> {
-        let (table, chunk) = (self.part.table, &self.part.input.chunk);
+        let table = self.part.table;
+        let chunk = &self.part.input.chunk;
         let rows = self.searching.iter();
         let ids = rows.map(|(row, _)| encode::id(table, chunk, *row as usize));
         let ids = ids.collect::<Result<Vec<_>, _>>()?;
@@ -100,10 +105,8 @@ impl<'a> Lookup<'a> {
         for (row, hash) in std::mem::take(&mut self.searching) {
             let has_right_texts = |document: &&&Value| {
                 self.texts.iter().all(|text| {
-                    let (stored, right) = (
-                        &document[&text.name],
-                        encode::value(text, &self.part.input.chunk, row),
-                    );
+                    let stored = &document[&text.name];
+                    let right = encode::value(text, &self.part.input.chunk, row);
                     // An empty text is omitted if turbopuffer embeds it.
                     *stored == right || (stored.is_null() && right == "")
                 })
@@ -173,7 +176,8 @@ impl<'a, H: Http + Clock + Log> RequestLoop<'a, H, Queues<'a>> for Lookups<'a, H
         query: InFlight<Lookup<'a>, Self::Pending>,
         queues: &mut Queues<'a>,
     ) -> Result<(), Error> {
-        let (mut lookup, page) = (query.job, query.pending.parse::<Found<Vec<Value>>>());
+        let mut lookup = query.job;
+        let page = query.pending.parse::<Found<Vec<Value>>>();
         if let Some(failure) = page.as_ref().err().and_then(Trouble::passing) {
             return self.requests.retry(lookup, query.round, failure);
         }
@@ -197,13 +201,15 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
     /// Starts the next query of a lookup, or passes its rows on if it is complete.
     pub(super) fn start_lookup(&mut self, mut lookup: Lookup<'a>) -> Result<(), Error> {
         if lookup.sources.is_empty() || lookup.unsearched.is_empty() {
-            let (missing, mut part) = (lookup.missing(), lookup.part);
+            let missing = lookup.missing();
+            let mut part = lookup.part;
             self.embed_later(part.with_rows(missing));
             part.rows.retain(|row| part.made.contains_key(row));
             self.queues.writable.push_back(part);
             return Ok(());
         }
-        let (table, chunk) = (lookup.part.table, &lookup.part.input.chunk);
+        let table = lookup.part.table;
+        let chunk = &lookup.part.input.chunk;
         let count = (QUERY_BYTES / table.least_bytes()).clamp(1, lookup.unsearched.len());
         let hashed = |row: u32| (row, encode::source_hash(table, chunk, row as usize));
         lookup.searching = lookup.unsearched.drain(..count).map(hashed).collect();
@@ -217,8 +223,11 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
         response: Result<Written, Trouble>,
         batch: &mut B,
     ) -> Result<(), Unsent> {
-        let (table, input) = (job.write.table, job.write.input.clone());
-        let (chunk, place, count) = (&input.chunk, &input.place, job.rows.len());
+        let table = job.write.table;
+        let input = job.write.input.clone();
+        let chunk = &input.chunk;
+        let place = &input.place;
+        let count = job.rows.len();
         let patched: HashSet<String> = match response {
             Ok(written) => written.patched_ids.iter().map(Value::to_string).collect(),
             Err(Trouble::RowsRejected(..)) => {

@@ -18,7 +18,8 @@ pub(crate) fn by_tenant(
     rows: &Selection,
 ) -> Result<Vec<(String, Selection)>, Error> {
     let mut groups: Vec<(String, Selection)> = Vec::new();
-    let (mut positions, mut digits) = (HashMap::<String, usize>::new(), itoa::Buffer::new());
+    let mut positions = HashMap::<String, usize>::new();
+    let mut digits = itoa::Buffer::new();
     let accepted = rows.accepted.iter().map(|&row| (row, true));
     for (row, is_accepted) in accepted.chain(rows.keyed.iter().map(|&row| (row, false))) {
         let value = match column.get(row as usize) {

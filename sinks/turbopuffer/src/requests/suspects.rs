@@ -55,8 +55,8 @@ struct Suspect {
 }
 
 fn oversized_vector(table: &Table, chunk: &Chunk, row: usize) -> Option<String> {
-    let mut sparse =
-        (table.attributes.iter()).filter(|it| matches!(it.encoding, Encoding::SparseVector));
+    let mut sparse = (table.attributes.iter())
+        .filter(|attribute| matches!(attribute.encoding, Encoding::SparseVector));
     let found = sparse.find(|attribute| {
         let Values::Texts(texts) = chunk.columns()[attribute.column].values() else {
             return false;
@@ -124,7 +124,9 @@ impl<H: Http + Clock + Log> Writes<'_, H> {
         row: u32,
         rejection: Rejection,
     ) -> Result<(), Error> {
-        let (table, chunk, index) = (write.table, &write.input.chunk, row as usize);
+        let table = write.table;
+        let chunk = &write.input.chunk;
+        let index = row as usize;
         let sent = match write.content {
             Content::Rows(_) | Content::Patch { .. } => Sent::Row {
                 tombstone: write
@@ -143,7 +145,11 @@ impl<H: Http + Clock + Log> Writes<'_, H> {
             timestamp: chunk.timestamps()[index],
             rejection,
             sent,
-            oversized: oversized_vector(table, chunk, index).filter(|_| is_live),
+            oversized: if is_live {
+                oversized_vector(table, chunk, index)
+            } else {
+                None
+            },
         };
         let suspects = &mut self.suspects[chunk.view()];
         let is_accepted_loss = !write.input.hides_rejected
@@ -237,7 +243,8 @@ impl<H: Http + Clock + Log> Writes<'_, H> {
 
     /// Fails unless it is certain that a rejected tombstone had no document to hide.
     fn require_absent(&self, suspect: &Suspect, view: usize) -> Result<(), Unsent> {
-        let (table, place) = (&self.tables[view], &suspect.place);
+        let table = &self.tables[view];
+        let place = &suspect.place;
         let query = json!({
             "rank_by": ["id", "asc"],
             "filters": ["And", [

@@ -57,7 +57,8 @@ impl<'a, H: Http + Clock + Log> TakeoverWatch<'a, H> {
 
     /// Keeps the host from warning that a failed or abandoned read may have lost rows.
     fn excuse(&self) {
-        let (host, fields) = (self.sink.client.host(), [("mz:handled", "true")]);
+        let host = self.sink.client.host();
+        let fields = [("mz:handled", "true")];
         host.log(Level::Debug, "the checkpoint was not read", &fields);
     }
 }

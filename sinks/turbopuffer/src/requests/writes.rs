@@ -115,7 +115,8 @@ pub(super) enum Content {
 
 impl<'a, H: Http + Clock + Log> Writes<'a, H> {
     pub(super) fn new(sink: &'a Turbopuffer<H>, places: &'a [Option<Place>], info: &Info) -> Self {
-        let (config, tables) = (&sink.config, &sink.tables);
+        let config = &sink.config;
+        let tables = &sink.tables;
         let in_flight = config.requests_in_flight as usize;
         let write_bytes = if config.transforms.is_empty() {
             (in_flight * BYTES_PER_WRITE).max(IN_FLIGHT_BYTES)
@@ -173,7 +174,8 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
     }
 
     pub(super) fn body(&self, write: &Write<'_>, rows: &[u32]) -> Result<Vec<u8>, Error> {
-        let (table, Input { chunk, vectors, .. }) = (write.table, &*write.input);
+        let table = write.table;
+        let Input { chunk, vectors, .. } = &*write.input;
         let body = match &write.content {
             Content::Rows(made) => {
                 let capacity = self.bytes_per_row * rows.len() * 9 / 8 + 1024;

@@ -35,7 +35,8 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
             let deleted = self.client.delete(&[incarnation.to_owned()]);
             return deleted.map_err(Trouble::of_idempotent);
         }
-        let (registry, host) = (self.registry(), self.client.host());
+        let registry = self.registry();
+        let host = self.client.host();
         let is_active = self.control.incarnations().is_active(incarnation);
         if is_active {
             registry.mark_retiring(incarnation)?;
@@ -53,20 +54,22 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
             .borrow_mut()
             .remove(incarnation);
         let mut unregistered = listed.unwrap_or_default();
-        let (mut after, mut existed, mut is_complete) = (String::new(), false, true);
+        let mut after = String::new();
+        let mut existed = false;
+        let mut is_complete = true;
         loop {
             let page = registry.page(incarnation, &after, PAGE)?;
             existed |= self.delete_tenants(incarnation, page.iter().map(Registration::tenant))?;
-            let removed: Vec<_> = page.iter().filter(|it| !is_kept(it)).collect();
+            let removed: Vec<_> = page.iter().filter(|entry| !is_kept(entry)).collect();
             is_complete &= removed.len() == page.len();
             registry.remove(
                 incarnation,
-                &Vec::from_iter(removed.iter().map(|it| it.tenant())),
+                &Vec::from_iter(removed.iter().map(|entry| entry.tenant())),
             )?;
             // Delete pending namespaces again. A stale worker may have created one since the first
             // deletion, and cleans up only if it finds its registration gone.
-            let pending = removed.iter().filter(|it| it.pending_since.is_some());
-            existed |= self.delete_tenants(incarnation, pending.map(|it| it.tenant()))?;
+            let pending = removed.iter().filter(|entry| entry.pending_since.is_some());
+            existed |= self.delete_tenants(incarnation, pending.map(|entry| entry.tenant()))?;
             for registration in &page {
                 unregistered.remove(registration.tenant());
             }
@@ -94,7 +97,7 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
         tenants: impl Iterator<Item = &'t str>,
     ) -> Result<bool, Error> {
         let names: Vec<_> = tenants
-            .map(|it| template::namespace(incarnation, it))
+            .map(|tenant| template::namespace(incarnation, tenant))
             .collect();
         self.client.delete(&names).map_err(Trouble::of_idempotent)
     }
@@ -110,19 +113,20 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
         if !self.is_routed(incarnation)? {
             return Ok(vec![incarnation.to_owned()]);
         }
-        let (registry, start) = (self.registry(), template::tenant(&seed.to_string()));
+        let registry = self.registry();
+        let start = template::tenant(&seed.to_string());
         let mut sample = registry.page(incarnation, &start, limit)?;
         if sample.len() < limit {
             let wrapped = registry.page(incarnation, "", limit - sample.len())?;
             sample.extend(
                 wrapped
                     .into_iter()
-                    .filter(|it| it.tenant() <= start.as_str()),
+                    .filter(|entry| entry.tenant() <= start.as_str()),
             );
         }
-        let created = sample.iter().filter(|it| it.created);
+        let created = sample.iter().filter(|entry| entry.created);
         Ok(created
-            .map(|it| template::namespace(incarnation, it.tenant()))
+            .map(|entry| template::namespace(incarnation, entry.tenant()))
             .collect())
     }
 }

@@ -41,7 +41,8 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
         incarnation: &str,
     ) -> Result<(), Error> {
         self.registry_state.created.take();
-        let (registry, progress) = (self.registry(), self.schemas.of_new(table, incarnation)?);
+        let registry = self.registry();
+        let progress = self.schemas.of_new(table, incarnation)?;
         registry.register(incarnation, table, Some(&progress), &[], 0)
     }
 
@@ -53,9 +54,8 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
         incarnation: &str,
         mut tenants: Vec<&'t str>,
     ) -> Result<MissingTenants<'t>, Error> {
-        let (registry, name) = (self.registry(), |tenant: &str| {
-            template::namespace(incarnation, tenant)
-        });
+        let registry = self.registry();
+        let name = |tenant: &str| template::namespace(incarnation, tenant);
         let mut created = self.registry_state.created.borrow_mut();
         tenants.retain(|tenant| !created.contains(&name(tenant)));
         let mut pending = BTreeSet::new();
@@ -89,8 +89,9 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
     ) -> Result<(), Error> {
         // Without this, a worker that outlives `retire` would leave registrations that nobody removes.
         self.retried(|| self.confirm_epoch())?;
-        let (registry, client, now_ms) =
-            (self.registry(), &self.client, self.client.host().now_ms());
+        let registry = self.registry();
+        let client = &self.client;
+        let now_ms = self.client.host().now_ms();
         self.retried(|| registry.register(incarnation, table, None, tenants, now_ms))?;
         self.retried(|| self.confirm_epoch())?;
         let name = |tenant: &str| template::namespace(incarnation, tenant);
@@ -104,7 +105,12 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
         });
         created.map_err(Trouble::of_idempotent)?;
         if self.retried(|| {
-            registry.mark_created(incarnation, tenants, |it| pending.contains(it), now_ms)
+            registry.mark_created(
+                incarnation,
+                tenants,
+                |tenant| pending.contains(tenant),
+                now_ms,
+            )
         })? {
             let mut created = self.registry_state.created.borrow_mut();
             created.extend(tenants.iter().map(|tenant| name(tenant)));

@@ -104,7 +104,7 @@ impl<H: Http + Clock + Log> Registry<'_, H> {
         if !templates.contains_key(incarnation) {
             let filter = json!(["id", "Eq", self.snapshot_id(incarnation)]);
             let found = self.query::<Snapshot>(filter, 1)?.pop();
-            templates.insert(incarnation.to_owned(), found.map(|it| it.template));
+            templates.insert(incarnation.to_owned(), found.map(|entry| entry.template));
         }
         Ok(templates[incarnation].clone())
     }
@@ -115,7 +115,7 @@ impl<H: Http + Clock + Log> Registry<'_, H> {
             let found = self.query::<Snapshot>(range(&self.state.snapshot_prefix, ""), PAGE)?;
             let templates = found
                 .into_iter()
-                .map(|it| (it.incarnation, Some(it.template)));
+                .map(|entry| (entry.incarnation, Some(entry.template)));
             self.state.templates.replace(templates.collect());
         }
         Ok(())
@@ -138,7 +138,7 @@ impl<H: Http + Clock + Log> Registry<'_, H> {
         let prefix = tenant_id(incarnation, "");
         let page: Vec<Registration> = self.query(range(&prefix, after), limit)?;
         let is_valid = |id: &str| id.strip_prefix(&prefix).is_some_and(template::is_tenant);
-        match page.iter().find(|it| !is_valid(&it.id)) {
+        match page.iter().find(|entry| !is_valid(&entry.id)) {
             None => Ok(page),
             Some(Registration { id, .. }) => Err(Error::permanent(
                 "damaged-checkpoint",
@@ -181,7 +181,8 @@ impl<H: Http + Clock + Log> Registry<'_, H> {
         tenants: &[&str],
         now_ms: u64,
     ) -> Result<(), Error> {
-        let (template, tenant_type) = (self.template, table.tenant_type);
+        let template = self.template;
+        let tenant_type = table.tenant_type;
         let id = self.snapshot_id(incarnation);
         let mut rows = vec![json!({
             "id": id, "incarnation": incarnation, "template": template, "tenant_type": tenant_type,
@@ -226,7 +227,7 @@ impl<H: Http + Clock + Log> Registry<'_, H> {
     pub(crate) fn schema_progress(&self, incarnation: &str) -> Result<Option<String>, Error> {
         let filter = json!(["id", "Eq", self.snapshot_id(incarnation)]);
         let found = self.query::<Snapshot>(filter, 1)?.pop();
-        Ok(found.and_then(|it| it.schema_progress))
+        Ok(found.and_then(|entry| entry.schema_progress))
     }
 
     /// Returns false if the stored value is not `before`.

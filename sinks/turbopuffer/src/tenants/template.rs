@@ -35,7 +35,10 @@ pub(crate) fn parse(namespace: &str) -> Option<Template<'_>> {
 impl Template<'_> {
     /// The index of the tenant column. The placeholder is its name, or its position in the key.
     pub(crate) fn column_of(&self, view: &View) -> Result<usize, Error> {
-        let named = view.columns.iter().position(|it| it.name == self.column);
+        let named = view
+            .columns
+            .iter()
+            .position(|column| column.name == self.column);
         let numbered = || {
             let position = self.column.parse::<usize>().ok()?.checked_sub(1)?;
             view.key.get(position).copied()

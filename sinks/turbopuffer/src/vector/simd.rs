@@ -10,13 +10,15 @@ use std::arch::wasm32::*;
 /// The loop has no calls, so that its constants stay in registers.
 #[inline(never)]
 pub(super) fn parse_fractions(text: &mut &[u8], numbers: &mut [[u8; 4]]) -> usize {
-    let (mut rest, mut count) = (*text, 0);
+    let mut rest = *text;
+    let mut count = 0;
     for slot in numbers {
         let Some((number, len)) = rest.first_chunk().and_then(parse_fraction) else {
             break;
         };
         *slot = number.to_le_bytes();
-        (rest, count) = (&rest[len + 1..], count + 1);
+        rest = &rest[len + 1..];
+        count = count + 1;
     }
     *text = rest;
     count
@@ -34,7 +36,8 @@ fn parse_fraction(text: &[u8; 17]) -> Option<(f32, usize)> {
     static MASKS: [[u8; 16]; 2] = [[0xff; 16], [0; 16]];
 
     let commas = u8x16_bitmask(u8x16_eq(load(text)?, u8x16_splat(b',')));
-    let (len, sign) = (commas.trailing_zeros() as usize, text[0] == b'-');
+    let len = commas.trailing_zeros() as usize;
+    let sign = text[0] == b'-';
     if !(4..16).contains(&len) {
         return None;
     }

@@ -197,7 +197,8 @@ fn a_rounded_key_with_a_hashed_id_is_read_back_exactly() {
         2,
         &[("t", ColumnType::Text), ("n", ColumnType::Numeric(None))],
     ));
-    let (long, exact) = ("x".repeat(100), "0.12345678901234567890123");
+    let long = "x".repeat(100);
+    let exact = "0.12345678901234567890123";
     let mut batch = changes(vec![full(texts(&[&long])), full(texts(&[exact]))], 1);
     batch.info.snapshot_of = vec![0];
     sink.write(&mut batch, None, "A").unwrap();

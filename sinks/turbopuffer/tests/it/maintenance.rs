@@ -63,7 +63,8 @@ fn delete_of(name: &str) -> String {
 fn a_retired_namespace_is_kept_for_its_grace_and_then_deleted_each_time_it_is_there() {
     let host = FakeHost::default();
     let mut sink = committed(&host, json!({"retired_grace": "1h"}));
-    let (active, retired) = (name(7, "active"), name(6, "retired"));
+    let active = name(7, "active");
+    let retired = name(6, "retired");
     host.answers(listing(&[&retired, &active], None));
     host.pass(HOUR_MS - 1);
     sink.maintain(100).unwrap();
@@ -88,13 +89,12 @@ fn a_retired_namespace_is_kept_for_its_grace_and_then_deleted_each_time_it_is_th
 fn what_failed_snapshots_left_is_deleted_and_nothing_else() {
     let host = FakeHost::default();
     let mut sink = committed(&host, json!({}));
-    let (active, own, older, newer) = (
-        name(7, "active"),
-        name(7, "failed"),
-        name(2, "failed"),
-        name(8, "being loaded by a newer worker"),
-    );
-    let (copy, other) = (format!("{older}-copy"), format!("{}x", prefix("docs")));
+    let active = name(7, "active");
+    let own = name(7, "failed");
+    let older = name(2, "failed");
+    let newer = name(8, "being loaded by a newer worker");
+    let copy = format!("{older}-copy");
+    let other = format!("{}x", prefix("docs"));
     host.answers(listing(&[&older, &own, &active], Some("a/b")));
     host.answers(listing(&[&newer, &copy, &other], None));
     host.answers(deleted());

@@ -9,7 +9,8 @@ use crate::support::world::{SERVICE, World, as_snapshot, rows_at, titled};
 #[test]
 fn a_repair_embeds_only_wrong_texts_and_does_so_in_its_preparation() {
     for endpoint in [SERVICE, "turbopuffer"] {
-        let (world, titles) = (World::embedding(endpoint), ["a", "bb", "ccc", ""]);
+        let world = World::embedding(endpoint);
+        let titles = ["a", "bb", "ccc", ""];
         world.write(as_snapshot(rows_at(100, &titles))).unwrap();
         let documents = || {
             let mut documents = world.active();
@@ -21,7 +22,8 @@ fn a_repair_embeds_only_wrong_texts_and_does_so_in_its_preparation() {
         let original = documents();
         let mut damaged = original[..2].to_vec();
         damaged[0]["foreign"] = json!(1);
-        (damaged[1]["title"], damaged[1]["meaning"]) = (json!("other"), json!([9, 9]));
+        damaged[1]["title"] = json!("other");
+        damaged[1]["meaning"] = json!([9, 9]);
         let damage = json!({"upsert_rows": damaged, "deletes": [3]});
         world.call(
             "POST",

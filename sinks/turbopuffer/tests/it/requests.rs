@@ -273,7 +273,8 @@ fn a_refused_change_hides_the_document_it_would_have_replaced() {
     sink.write(&mut batch, Some("A"), "B").unwrap();
     assert_eq!(batch.rejected[0].row, 0);
     let requests = host.requests();
-    let (written, hidden) = (&requests[0].1, &requests[1].1);
+    let written = &requests[0].1;
+    let hidden = &requests[1].1;
     assert_eq!(written["upsert_columns"]["id"], json!([8]));
     assert_eq!(hidden["upsert_columns"]["id"], json!([7]));
     assert_eq!(hidden["upsert_columns"]["deleted"], json!([true]));

@@ -246,7 +246,8 @@ fn a_bytea_can_be_stored_as_bytes_and_read_back() {
 fn sparse_vectors_that_are_refused_for_their_length_are_dead_letters() {
     let vector =
         |terms: usize| Value::from_iter((0..terms).map(|term| (term.to_string(), 1))).to_string();
-    let (longest, long) = (vector(1024), vector(1025));
+    let longest = vector(1024);
+    let long = vector(1025);
     let world = with_column("jsonb", json!({"types": {"c": "{}f16"}}));
     assert_eq!(load(&world, &[&*long; 40]).rejected.len(), 40);
     assert!(load(&world, &[&*longest; 2]).rejected.is_empty());
@@ -270,7 +271,8 @@ fn sparse_vectors_that_are_refused_for_their_length_are_dead_letters() {
 fn a_full_text_index_changes_in_place_at_the_start_of_a_sink_that_awaits_a_refresh() {
     let mut world = World::new(json!({}));
     load(&world, &["walruses"]);
-    let (namespace, tomorrow) = (world.active_name(), NOW + 86_400_000);
+    let namespace = world.active_name();
+    let tomorrow = NOW + 86_400_000;
     let metadata = format!("/v2/namespaces/{namespace}/metadata");
     for setting in [
         json!(true),

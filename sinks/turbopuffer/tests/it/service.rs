@@ -132,7 +132,8 @@ impl Worker<'_> {
 
     /// Reads all rows, in pages of two.
     fn rows(&mut self) -> Vec<Value> {
-        let (mut rows, mut after) = (Vec::new(), None::<Vec<u8>>);
+        let mut rows = Vec::new();
+        let mut after = None::<Vec<u8>>;
         loop {
             let page = self.sink.rows(0, after.as_deref(), 2).unwrap();
             let page_rows = page.rows.replace(r#","mz:rejected":"absent""#, "");

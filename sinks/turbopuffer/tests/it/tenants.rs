@@ -94,14 +94,17 @@ fn namespace(world: &World, tenant: &str) -> String {
 
 fn titles(world: &World, tenant: &str) -> Vec<Value> {
     let documents = world.documents(&namespace(world, tenant));
-    let live = documents.iter().filter(|it| it["deleted"] == false);
-    live.map(|it| it["title"].clone()).collect()
+    let live = documents
+        .iter()
+        .filter(|document| document["deleted"] == false);
+    live.map(|document| document["title"].clone()).collect()
 }
 
 /// Reads all rows back, in the order of their ids.
 fn read_back(world: &World, page_size: u32) -> Result<Vec<Value>, Error> {
     let (mut sink, _) = world.open(world.view.clone());
-    let (mut rows, mut after) = (Vec::new(), None::<Vec<u8>>);
+    let mut rows = Vec::new();
+    let mut after = None::<Vec<u8>>;
     loop {
         let page = sink.rows(0, after.as_deref(), page_size)?;
         let page_rows = page.rows.replace(r#","mz:rejected":"absent""#, "");
@@ -228,7 +231,10 @@ fn joined_chunks_keep_their_values_and_a_null_tenant_is_a_dead_letter() {
     };
     batch.chunks = (0..3).map(chunk).collect();
     world.run(&mut batch).unwrap();
-    let rejected = batch.rejected.iter().map(|it| (it.row, &*it.category));
+    let rejected = batch
+        .rejected
+        .iter()
+        .map(|rejection| (rejection.row, &*rejection.category));
     assert_eq!(Vec::from_iter(rejected), [(1, "null-key")]);
     assert_eq!(world.namespaces(), [namespace(&world, "-7")]);
     let expected = [
@@ -253,7 +259,7 @@ fn a_rejected_row_hides_only_the_document_of_its_tenant() {
     let mut batch = at(70, &["a 1 POISON", "b 1 y", "c 1 POISON", &long]);
     world.run(&mut batch).unwrap();
     assert_eq!(
-        Vec::from_iter(batch.rejected.iter().map(|it| it.row)),
+        Vec::from_iter(batch.rejected.iter().map(|rejection| rejection.row)),
         [3, 0, 2]
     );
     let found = ["a", "b", "c", "d"].map(|tenant| titles(&world, tenant));
@@ -350,7 +356,8 @@ fn a_deleted_namespace_is_an_error_until_the_next_snapshot() {
 fn a_document_in_the_namespace_of_another_tenant_is_an_error() {
     let world = world();
     world.write(load(&["a 1 x", "b 2 y"])).unwrap();
-    let (from, to) = (namespace(&world, "a"), namespace(&world, "b"));
+    let from = namespace(&world, "a");
+    let to = namespace(&world, "b");
     let moved = world.documents(&from);
     world.call(
         "POST",
@@ -380,7 +387,7 @@ fn maintenance_deletes_the_expired_tombstones_of_every_tenant() {
             world
                 .namespaces()
                 .iter()
-                .map(|it| world.documents(it).len())
+                .map(|namespace| world.documents(namespace).len())
         ),
         [0; 3]
     );

@@ -147,7 +147,9 @@ fn vectors_are_made_for_rows_whose_sources_changed_and_for_no_others() {
         .unwrap();
     host.finished();
     let requests = host.requests();
-    let (patch, asked, upsert) = (&requests[0].1, &requests[1..3], &requests[3].1);
+    let patch = &requests[0].1;
+    let asked = &requests[1..3];
+    let upsert = &requests[3].1;
     assert_eq!(patch["patch_columns"]["id"], json!([1, 2, 3, 4]));
     assert_eq!(patch["patch_columns"].get("meaning"), None);
     assert_eq!(
@@ -236,7 +238,8 @@ fn one_text_that_is_refused_costs_only_its_own_row() {
     sink.write(&mut batch, Some("A"), "B").unwrap();
     host.finished();
     let rejected = &batch.rejected[0];
-    let (row, category) = (&rejected.row, &rejected.category);
+    let row = &rejected.row;
+    let category = &rejected.category;
     assert_eq!((*row, category.as_str()), (1, "embedding-refused"));
     let requests = host.requests();
     assert_eq!(requests[8].1["upsert_columns"]["deleted"], json!([true]));
@@ -335,7 +338,8 @@ fn dimensions_are_requested_once_the_model_returns_another_size() {
 
 #[test]
 fn an_openai_model_is_asked_for_base64() {
-    let (host, mut settings) = (FakeHost::default(), transform());
+    let host = FakeHost::default();
+    let mut settings = transform();
     settings["transforms"][0]["model"] = json!("text-embedding-3-small");
     let mut sink = opened(&host, settings, documents(), "A");
     let vector = "AACAPwAAAMA=";
@@ -351,7 +355,8 @@ fn an_openai_model_is_asked_for_base64() {
 
 #[test]
 fn a_rejected_dimensions_parameter_causes_no_dead_letters() {
-    let (host, mut settings) = (FakeHost::default(), transform());
+    let host = FakeHost::default();
+    let mut settings = transform();
     settings["transforms"][0]["model"] = json!("text-embedding-3-small");
     let mut sink = opened(&host, settings, documents(), "A");
     // The row and a test text with the parameter, and both again without it.

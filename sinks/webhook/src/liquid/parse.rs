@@ -104,7 +104,8 @@ impl<'a> Parser<'a> {
             ("tag", inner.find("%}"))
         };
         let end = end.ok_or_else(|| format!("{kind} \"{}\" not closed", super::snippet(source)))?;
-        let (content, after) = (&inner[..end], &inner[end + 2..]);
+        let content = &inner[..end];
+        let after = &inner[end + 2..];
         self.rest = if content.ends_with('-') {
             after.trim_start_matches(is_space)
         } else {
@@ -209,7 +210,8 @@ impl<'a> Parser<'a> {
         let mut branches = Vec::new();
         let mut tag = name;
         while tag == name || tag == "elsif" {
-            let (condition, truth) = (cursor.pipeline()?, tag != "unless");
+            let condition = cursor.pipeline()?;
+            let truth = tag != "unless";
             let body;
             (body, tag, cursor) = self.block(&[&end, "elsif", "else"], depth)?;
             branches.push((condition, truth, body));
@@ -247,7 +249,9 @@ impl<'a> Parser<'a> {
         let source = cursor.rest();
         let collection = cursor.required(0)?;
         let name = format!("{variable}-{}", &source[..source.len() - cursor.0.len()]);
-        let (mut offset, mut limit, mut reversed) = (None, None, false);
+        let mut offset = None;
+        let mut limit = None;
+        let mut reversed = false;
         loop {
             cursor.eat(",");
             let modifier = cursor.word();

@@ -24,9 +24,11 @@ fn key(event: usize) -> usize {
 
 /// The requests and the dead letters, when each deferral adds six events to the batch.
 fn run(mut config: Value, failure: Value) -> (Vec<Vec<usize>>, Vec<usize>) {
-    (config["url"], config["body"]) = (json!("https://h"), json!("{{ row.n }}"));
+    config["url"] = json!("https://h");
+    config["body"] = json!("{{ row.n }}");
     config["max_retries"] = json!(9);
-    let (host, requests) = (Host::default(), Rc::new(RefCell::new(Vec::new())));
+    let host = Host::default();
+    let requests = Rc::new(RefCell::new(Vec::new()));
     let record = requests.clone();
     host.responder.replace(Some(Box::new(move |body| {
         let events: Vec<usize> =
@@ -46,15 +48,21 @@ fn run(mut config: Value, failure: Value) -> (Vec<Vec<usize>>, Vec<usize>) {
         let rows: Value = events.iter().enumerate().map(row).collect();
         let mut batch = JsonBatch::new([rows.to_string()]);
         batch.info.rows = events.len() as u64;
-        (batch.info.committed, batch.info.upper) = (Some(0), batch.info.rows / 6);
+        batch.info.committed = Some(0);
+        batch.info.upper = batch.info.rows / 6;
         let written = sink.write(&mut batch, None, "");
-        rejected.extend(batch.rejected.iter().map(|it| events[it.0 as usize]));
+        rejected.extend(
+            batch
+                .rejected
+                .iter()
+                .map(|rejection| events[rejection.0 as usize]),
+        );
         let Err(error) = written else {
             assert!(
                 host.transcript
                     .take()
                     .iter()
-                    .all(|it| it.get("sleep").is_none())
+                    .all(|call| call.get("sleep").is_none())
             );
             return (requests.take(), rejected);
         };
@@ -75,7 +83,7 @@ fn run(mut config: Value, failure: Value) -> (Vec<Vec<usize>>, Vec<usize>) {
 fn new_changes_of_other_keys_are_sent_before_the_first_retry() {
     let (requests, rejected) = run(json!({}), json!(500));
     let sent = requests.concat();
-    let is_free = |event: &usize| POISON.iter().all(|it| key(*it) != key(*event));
+    let is_free = |event: &usize| POISON.iter().all(|poisoned| key(*poisoned) != key(*event));
     let mut first = Vec::from_iter((0..EVENTS).filter(is_free).chain([1, 8]));
     let mut before_retries = sent[..first.len()].to_vec();
     first.sort_unstable();
@@ -90,15 +98,19 @@ fn each_event_is_settled_once_and_in_the_order_of_its_key() {
     for request_per in ["change", "batch", "key"] {
         for failure in [json!(500), json!([503, [["retry-after", "2"]], ""])] {
             let (requests, mut rejected) = run(json!({ "request_per": request_per }), failure);
-            let (mut last, mut delivered) = (BTreeMap::new(), 0);
-            let succeeds = |events: &&Vec<usize>| events.iter().all(|it| !POISON.contains(it));
+            let mut last = BTreeMap::new();
+            let mut delivered = 0;
+            let succeeds =
+                |events: &&Vec<usize>| events.iter().all(|event| !POISON.contains(event));
             for &event in requests.iter().filter(succeeds).flatten() {
                 assert!(last.insert(key(event), event) < Some(event), "{requests:?}");
                 delivered += 1;
             }
             let end = requests.concat().into_iter().max().unwrap() + 1;
             assert!(
-                end >= 24 && (end - 14..end).all(|it| POISON.contains(&it) || last[&key(it)] == it)
+                end >= 24
+                    && (end - 14..end)
+                        .all(|event| POISON.contains(&event) || last[&key(event)] == event)
             );
             // Per key, newer changes replace the failing ones.
             if request_per != "key" {

@@ -38,7 +38,8 @@ fn run(
     keys: &[usize],
     mut respond: impl FnMut(&[usize]) -> Value + 'static,
 ) -> Run {
-    (config["url"], config["body"]) = (json!("https://h"), json!("{{ row.n }}"));
+    config["url"] = json!("https://h");
+    config["body"] = json!("{{ row.n }}");
     let host = Host::default();
     (host.responder).replace(Some(Box::new(move |body| respond(&events(body)))));
     let views = json!([["v", [0], ["id int64", "n int64"]]]);
@@ -89,7 +90,11 @@ fn a_request_that_is_too_large_is_halved_down_to_a_dead_letter() {
         let expected: [&[usize]; 5] = [&[0, 1, 2, 3, 4], &[0, 1], &[2, 3, 4], &[2], &[3, 4]];
         assert_eq!(run.events(), expected);
         assert_eq!(run.rejected, [(2, "http-413".into())]);
-        let keys: BTreeMap<_, _> = run.requests.iter().map(|it| (&it.1, &it.0)).collect();
+        let keys: BTreeMap<_, _> = run
+            .requests
+            .iter()
+            .map(|request| (&request.1, &request.0))
+            .collect();
         assert_eq!(keys.len(), expected.len());
     }
     let config = json!({ "request_per": "batch", "statuses": { "413": "stop" } });
@@ -111,8 +116,8 @@ fn a_part_whose_response_was_lost_is_repeated_with_its_key() {
     let config = json!({ "request_per": "batch" });
     let first = run(config.clone(), &[0; 8], respond);
     assert_eq!(first.errors.len(), 1);
-    let restarted = run(config, &[0; 8], |it| {
-        json!(if it.len() > 2 { 413 } else { 204 })
+    let restarted = run(config, &[0; 8], |body| {
+        json!(if body.len() > 2 { 413 } else { 204 })
     });
     for request in &first.requests {
         assert!(restarted.requests.contains(request), "{request:?}");
@@ -173,13 +178,15 @@ fn each_key_keeps_its_order_whatever_fails() {
         let keys: Vec<_> = (0..length).map(|_| random(6)).collect();
         let mut config = json!({ "max_retries": seed % 3, "statuses": { "422": "reject" } });
         if seed % 2 == 1 {
-            (config["request_per"], config["max_events"]) = (json!("batch"), json!(4));
+            config["request_per"] = json!("batch");
+            config["max_events"] = json!(4);
         }
         let statuses = [204, 204, 204, 204, 500, 500, 413, 422, 429];
         let responses: Vec<_> = (0..length * 20).map(|_| statuses[random(9)]).collect();
         let mut remaining = responses.clone().into_iter();
         let run = run(config, &keys, move |_| json!(remaining.next().unwrap()));
-        let (mut settled, mut last) = (Vec::new(), BTreeMap::new());
+        let mut settled = Vec::new();
+        let mut last = BTreeMap::new();
         for (events, status) in run.events().into_iter().zip(responses) {
             for event in events {
                 assert!(last.get(&keys[*event]) < Some(event), "seed {seed}");
@@ -189,7 +196,7 @@ fn each_key_keeps_its_order_whatever_fails() {
                 settled.extend_from_slice(events);
             }
         }
-        settled.extend(run.rejected.iter().map(|it| it.0 as usize));
+        settled.extend(run.rejected.iter().map(|rejection| rejection.0 as usize));
         settled.sort_unstable();
         assert_eq!(settled, Vec::from_iter(0..length), "seed {seed}");
     }

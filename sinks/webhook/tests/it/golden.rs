@@ -50,10 +50,8 @@ fn transcript(scenario: &Value) -> Vec<Value> {
 fn requests_retries_dead_letters_and_errors_match_the_recording() {
     for scenario in lines(include_str!("../golden/scenarios.jsonl")) {
         let context = format!("{} with {}", scenario["name"], scenario["config"]);
-        let (actual, expected) = (
-            transcript(&scenario),
-            parse::<Vec<Value>>(&scenario["transcript"]),
-        );
+        let actual = transcript(&scenario);
+        let expected = parse::<Vec<Value>>(&scenario["transcript"]);
         for (mut actual, expected) in actual.iter().cloned().zip(&expected) {
             // A recorded message ends in `…` where the wording was that of a JavaScript library.
             if let Some(start) = expected["message"]

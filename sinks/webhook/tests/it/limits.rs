@@ -44,7 +44,8 @@ fn a_damaged_template_works_or_is_refused() {
     let template = r#"[{%- for é in (1..2) limit: 1 -%}{{ row["x"] | date: '%é\u00e9\1', 1.5 }}{% raw %} {% endraw %}{% endfor %}]"#;
     assert!(body(template, "2026-01-31 12:00é").unwrap().is_string());
     for (at, character) in template.char_indices() {
-        let (before, after) = (&template[..at], &template[at + character.len_utf8()..]);
+        let before = &template[..at];
+        let after = &template[at + character.len_utf8()..];
         for damaged in [
             before.into(),
             format!("{before}{after}"),

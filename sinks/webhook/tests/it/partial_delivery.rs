@@ -43,7 +43,8 @@ fn write(host: &Host, mut config: Value) -> (Result, Vec<u64>, Vec<String>) {
         .unwrap();
     let row = |n| json!({ "i": n, "view": 0, "ts": 5, "ord": n, "op": "put", "n": 1, "row": { "id": n } });
     let mut batch = JsonBatch::new([Value::from_iter((0..4).map(row)).to_string()]);
-    (batch.info.committed, batch.info.upper) = (Some(5), 6);
+    batch.info.committed = Some(5);
+    batch.info.upper = 6;
     let mut batch = Acknowledging(batch, Vec::new());
     let written = sink.write(&mut batch, None, "");
     (written, batch.1, sink.diagnose().unwrap())

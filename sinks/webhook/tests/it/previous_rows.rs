@@ -111,7 +111,8 @@ fn debezium_events_have_its_envelope() {
 
 #[test]
 fn cloud_events_have_their_attributes_and_media_types() {
-    let (events, plain) = (events("cloudevents"), events("plain"));
+    let plain = events("plain");
+    let events = events("cloudevents");
     assert_eq!(
         select(&events, &["id"]),
         select(&plain, &["idempotency_key"])

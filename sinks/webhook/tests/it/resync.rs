@@ -130,7 +130,8 @@ fn a_later_snapshot_is_ignored_only_if_the_host_says_that_its_view_is_new() {
         let mut batch = JsonBatch::new([
             r#"[{"i":0,"view":0,"ts":5,"ord":0,"op":"put","n":1,"row":{"id":1}}]"#,
         ]);
-        (batch.info.committed, batch.info.snapshot_of) = (Some(1), vec![0]);
+        batch.info.committed = Some(1);
+        batch.info.snapshot_of = vec![0];
         sink.write(&mut batch, None, &format!("{{{VIEWS}{added}}}"))
             .unwrap();
         let transcript = host.transcript.take();

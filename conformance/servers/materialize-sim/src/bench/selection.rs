@@ -23,7 +23,7 @@ pub(super) struct Hashes {
 impl Hashes {
     fn shared(bench: &Bench, columns: &[usize], updates: u64) -> Arc<Self> {
         let mut last = lock(&bench.hashes);
-        last.take_if(|it| it.columns != columns || it.updates != updates);
+        last.take_if(|hashes| hashes.columns != columns || hashes.updates != updates);
         let new = || {
             Arc::new(Self {
                 columns: columns.to_vec(),
@@ -38,7 +38,9 @@ impl Hashes {
     fn starting_at(&self, id: u64, bench: &Bench, slice: &Slice<usize>) -> &[u32] {
         let first = id - id % BLOCK_ROWS;
         let block = self.blocks[(id / BLOCK_ROWS) as usize].get_or_init(|| {
-            let (mut row, mut text, mut crc) = (Vec::new(), Vec::new(), flate2::Crc::new());
+            let mut row = Vec::new();
+            let mut text = Vec::new();
+            let mut crc = flate2::Crc::new();
             let hash = |id| {
                 let values =
                     bench.values(id, bench.version(id, self.updates), &self.columns, &mut row);
@@ -91,7 +93,8 @@ impl Selection {
 
     /// The first selected row of the snapshot among `ids`. All calls must pass the same `updates`.
     pub(super) fn first_in(&mut self, mut ids: Range<u64>, updates: u64) -> Option<u64> {
-        let is_by_hash = |it: &&Slice<usize>| it.bitmap.is_none() && it.modulus.is_power_of_two();
+        let is_by_hash =
+            |slice: &&Slice<usize>| slice.bitmap.is_none() && slice.modulus.is_power_of_two();
         let Some(slice) = self.slice.as_ref().filter(is_by_hash) else {
             return ids.find(|id| self.contains(*id, self.bench.version(*id, updates)));
         };

@@ -118,10 +118,8 @@ fn numeric(text: &str, scale: i32) -> Option<String> {
         digits[last + 1..].fill(b'0');
     }
     let (whole, fraction) = std::str::from_utf8(&digits[..end]).ok()?.split_at(point);
-    let (whole, fraction) = (
-        whole.trim_start_matches('0'),
-        fraction.trim_end_matches('0'),
-    );
+    let whole = whole.trim_start_matches('0');
+    let fraction = fraction.trim_end_matches('0');
     let is_negative = text.starts_with('-') && (whole, fraction) != ("", "");
     let printed = format!(
         "{}{whole:0>1}.{fraction}",
@@ -133,7 +131,7 @@ fn numeric(text: &str, scale: i32) -> Option<String> {
 fn hexadecimal(text: &str, separator: char) -> Option<String> {
     let digits = text.replace(separator, "").to_ascii_lowercase();
     let is_valid =
-        digits.len().is_multiple_of(2) && digits.bytes().all(|it| it.is_ascii_hexdigit());
+        digits.len().is_multiple_of(2) && digits.bytes().all(|byte| byte.is_ascii_hexdigit());
     is_valid.then_some(digits)
 }
 
@@ -147,7 +145,8 @@ fn bytes(text: &str) -> Option<String> {
 }
 
 fn uuid(text: &str) -> Option<String> {
-    let digits = hexadecimal(text.trim_matches(['{', '}']), '-').filter(|it| it.len() == 32)?;
+    let digits =
+        hexadecimal(text.trim_matches(['{', '}']), '-').filter(|digits| digits.len() == 32)?;
     Some(
         [0..8, 8..12, 12..16, 16..20, 20..32]
             .map(|group| &digits[group])
@@ -184,7 +183,9 @@ fn json(text: &str) -> Option<String> {
 
 fn array(element: u32, text: &str) -> Option<String> {
     let mut chars = text.strip_prefix('{')?.chars();
-    let (mut printed, mut item, mut depth) = (String::from("{"), String::new(), 1);
+    let mut printed = String::from("{");
+    let mut item = String::new();
+    let mut depth = 1;
     let mut is_quoted = false;
     while depth > 0 {
         match chars.next()? {
@@ -205,7 +206,8 @@ fn array(element: u32, text: &str) -> Option<String> {
                 }
                 printed.push(delimiter);
                 depth += i32::from(delimiter == '{') - i32::from(delimiter == '}');
-                (item, is_quoted) = (String::new(), false);
+                item = String::new();
+                is_quoted = false;
             }
             space if space.is_whitespace() && (is_quoted || item.is_empty()) => {}
             other => item.push(other),

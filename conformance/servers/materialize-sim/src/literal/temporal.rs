@@ -46,7 +46,8 @@ pub(super) fn timestamp(text: &str, has_zone: bool, precision: i32) -> Option<St
     } else {
         (year - 2400) / CYCLE * CYCLE
     };
-    let (month, day) = (fields.next()?.parse().ok()?, fields.next()?.parse().ok()?);
+    let month = fields.next()?.parse().ok()?;
+    let day = fields.next()?.parse().ok()?;
     let date = Date::new((year - skipped_years).try_into().ok()?, month, day).ok()?;
 
     let rest = rest.trim_start();
@@ -68,11 +69,9 @@ pub(super) fn timestamp(text: &str, has_zone: bool, precision: i32) -> Option<St
         year @ 1.. => (year, ""),
         year => (1 - year, " BC"),
     };
-    let (month, day, clock) = (
-        date.month(),
-        date.day(),
-        print_clock(time.rem_euclid(DAY), is_leap),
-    );
+    let month = date.month();
+    let day = date.day();
+    let clock = print_clock(time.rem_euclid(DAY), is_leap);
     let zone = if has_zone { "+00" } else { "" };
     Some(format!("{year:04}-{month:02}-{day:02} {clock}{zone}{era}"))
 }
@@ -94,7 +93,8 @@ fn offset(zone: &str, date: Date, time: i64) -> Option<i64> {
         .split_once(':')
         .or_else(|| digits.split_at_checked(2))
         .unwrap_or((digits, ""));
-    let (offset, _) = parse_clock(&format!("{hours}:0{minutes}")).filter(|it| it.0 < 16 * HOUR)?;
+    let (offset, _) =
+        parse_clock(&format!("{hours}:0{minutes}")).filter(|offset| offset.0 < 16 * HOUR)?;
     Some(if zone.starts_with('-') {
         -offset
     } else {
@@ -121,7 +121,8 @@ fn parse_clock(text: &str) -> Option<(i64, bool)> {
 }
 
 fn print_clock(time: i64, is_leap: bool) -> String {
-    let (hours, minutes) = (time / HOUR, time / MINUTE % 60);
+    let hours = time / HOUR;
+    let minutes = time / MINUTE % 60;
     let seconds = time / SECOND % 60 + i64::from(is_leap);
     // Materialize prints second 60 with a spurious digit before its fraction.
     let fraction = format!(".{:06}", time % SECOND + i64::from(is_leap) * SECOND);
@@ -131,7 +132,8 @@ fn print_clock(time: i64, is_leap: bool) -> String {
 
 pub(super) fn interval(text: &str) -> Option<String> {
     let (months, days, time) = parse_interval(&text.to_ascii_lowercase())?;
-    let (mut parts, mut plus) = (Vec::new(), "");
+    let mut parts = Vec::new();
+    let mut plus = "";
     for (count, unit) in [(months / 12, "year"), (months % 12, "month"), (days, "day")] {
         if count != 0 {
             let sign = if count > 0 { plus } else { "" };
@@ -149,7 +151,9 @@ pub(super) fn interval(text: &str) -> Option<String> {
 
 /// Returns months, days and microseconds.
 fn parse_interval(mut rest: &str) -> Option<(i32, i32, i64)> {
-    let (mut months, mut days, mut time) = (0.0_f64, 0.0, 0_i64);
+    let mut months = 0.0_f64;
+    let mut days = 0.0;
+    let mut time = 0_i64;
     loop {
         let after = rest.trim_start_matches(|c: char| c.is_ascii_digit() || "+-.:".contains(c));
         let number = rest.strip_suffix(after)?;
@@ -163,7 +167,10 @@ fn parse_interval(mut rest: &str) -> Option<(i32, i32, i64)> {
                 clock
             })?;
         } else {
-            let count = number.parse::<f64>().ok().filter(|it| it.abs() < 2e9)?;
+            let count = number
+                .parse::<f64>()
+                .ok()
+                .filter(|number| number.abs() < 2e9)?;
             let (in_months, in_days, in_time) = match unit {
                 "y" | "yr" | "yrs" | "year" | "years" => (12.0, 0.0, 0),
                 "mon" | "mons" | "month" | "months" => (1.0, 0.0, 0),

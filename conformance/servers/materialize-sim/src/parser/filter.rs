@@ -65,7 +65,8 @@ impl Parser<'_> {
         if let Some((_, operator)) = OPERATORS.iter().find(|(symbol, _)| self.symbol(symbol)) {
             return Ok(compare(*operator, self.literal()?));
         }
-        let (is_null_test, is_negated) = (self.word("is"), self.word("not"));
+        let is_null_test = self.word("is");
+        let is_negated = self.word("not");
         let filter = if is_null_test {
             self.need("null")?;
             Filter::IsNull(column)

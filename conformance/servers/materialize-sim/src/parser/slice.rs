@@ -55,8 +55,9 @@ impl Parser<'_> {
         self.phrase(":: text ) ) from")?;
         let from = self.relation().ok()?;
         self.phrase("group by")?;
-        self.integer().ok().filter(|it| *it == 1)?;
-        let (output, as_of) = (HashOutput::Sums { salt, columns }, self.read_time().ok()?);
+        self.integer().ok().filter(|number| *number == 1)?;
+        let output = HashOutput::Sums { salt, columns };
+        let as_of = self.read_time().ok()?;
         Some(Statement::Hash(HashQuery {
             from,
             key,
@@ -88,11 +89,9 @@ impl Parser<'_> {
         self.phrase("order by")?;
         self.identifier()
             .ok()
-            .filter(|it| is_known && *it == column)?;
-        let (output, as_of) = (
-            HashOutput::Sample { column, by_size },
-            self.read_time().ok()?,
-        );
+            .filter(|name| is_known && *name == column)?;
+        let output = HashOutput::Sample { column, by_size };
+        let as_of = self.read_time().ok()?;
         Some(Statement::Hash(HashQuery {
             from,
             key,
@@ -106,7 +105,8 @@ impl Parser<'_> {
         self.phrase("select * from")?;
         let from = self.relation().ok()?;
         self.phrase("where")?;
-        let (bitmap, as_of) = (self.bitmap()?, self.read_time().ok()?);
+        let bitmap = self.bitmap()?;
+        let as_of = self.read_time().ok()?;
         Some(Statement::Hash(HashQuery {
             from,
             key: bitmap.columns.clone(),
@@ -122,7 +122,11 @@ impl Parser<'_> {
         self.phrase(":: text ) %")?;
         Some((
             columns,
-            self.next()?.text.parse().ok().filter(|it| *it > 0)?,
+            self.next()?
+                .text
+                .parse()
+                .ok()
+                .filter(|number| *number > 0)?,
         ))
     }
 
@@ -151,7 +155,8 @@ impl Parser<'_> {
     /// A hash, a bitmap or both, and then any other conditions.
     pub(super) fn slice(&mut self) -> Option<(Relation, Slice<String>)> {
         self.phrase("( select *")?;
-        let (mut output, mut output_columns) = (None, None);
+        let mut output = None;
+        let mut output_columns = None;
         if self.symbol(",") {
             let (columns, modulus) = self.hash_modulo()?;
             self.phrase("as")?;
@@ -163,7 +168,7 @@ impl Parser<'_> {
         self.phrase("where")?;
         let slice = match self.attempt(Self::slice_condition) {
             Some(slice) => Slice {
-                bitmap: self.attempt(|it| it.phrase("and").and_then(|()| it.bitmap())),
+                bitmap: self.attempt(|parser| parser.phrase("and").and_then(|()| parser.bitmap())),
                 ..slice
             },
             None => Slice {

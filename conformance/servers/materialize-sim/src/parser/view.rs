@@ -70,7 +70,9 @@ impl Parser<'_> {
             return Ok(ViewOptions::default());
         }
         self.need_symbol("(")?;
-        let (mut retention_ms, mut period_ms, mut at_creation) = (None, None, false);
+        let mut retention_ms = None;
+        let mut period_ms = None;
+        let mut at_creation = false;
         self.list(|parser| {
             if parser.word("refresh at creation") {
                 at_creation = true;
@@ -96,13 +98,14 @@ impl Parser<'_> {
 
     pub(super) fn explain(&mut self) -> Parsed<Statement> {
         if self.word("create materialized view") {
-            let (name, options) = (self.name()?, self.view_options()?);
+            let name = self.name()?;
+            let options = self.view_options()?;
             self.need("as select")?;
             self.literal()?;
             return Ok(Statement::Explain(Explain::ConstantView { name, options }));
         }
         if self
-            .attempt(|it| it.phrase("filter pushdown for select * from"))
+            .attempt(|parser| parser.phrase("filter pushdown for select * from"))
             .is_some()
         {
             let from = self.relation()?;
@@ -268,8 +271,12 @@ impl Parser<'_> {
                 if !self.symbol("(") {
                     return Ok(Expression::Column(name));
                 }
-                let call = self.call(&name).filter(|_| self.symbol(")"));
-                call.ok_or_else(|| SqlError::unsupported(format!("this call of {name} in a view")))
+                match self.call(&name) {
+                    Some(call) if self.symbol(")") => Ok(call),
+                    _ => Err(SqlError::unsupported(format!(
+                        "this call of {name} in a view"
+                    ))),
+                }
             }
         }
     }

@@ -33,7 +33,7 @@ async fn a_view_has_the_statuses_of_its_sources_as_recorded() {
             .iter()
             .map(|row| {
                 row.iter()
-                    .map(|it| it.as_deref().unwrap_or("NULL"))
+                    .map(|value| value.as_deref().unwrap_or("NULL"))
                     .collect()
             })
             .collect();

@@ -28,7 +28,8 @@ fn the_binary_prints_where_it_listens_and_answers_there() {
         stream.read_to_string(&mut answer).expect("is answered");
         answer
     };
-    let (right, wrong) = (ask("ApiKey k"), ask("ApiKey other"));
+    let right = ask("ApiKey k");
+    let wrong = ask("ApiKey other");
     sim.kill().expect("is running");
     sim.wait().expect("ends");
     assert!(right.starts_with("HTTP/1.1 200"), "{right}");

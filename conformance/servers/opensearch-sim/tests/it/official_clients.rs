@@ -33,8 +33,10 @@ async fn the_official_clients_of_both_products_pass_the_same_checks() {
     for product in [Product::OpenSearch, Product::Elasticsearch] {
         let [python, typescript] =
             Language::ALL.map(|language| tokio::spawn(passed(language, product)));
-        let (python, typescript) = (python.await, typescript.await);
-        let (python, typescript) = (python.expect("Python"), typescript.expect("TypeScript"));
+        let python = python.await;
+        let typescript = typescript.await;
+        let python = python.expect("Python");
+        let typescript = typescript.expect("TypeScript");
         assert!(!typescript.is_empty());
         let others: Vec<_> = typescript.iter().filter(|n| !python.contains(n)).collect();
         assert_eq!(others, Vec::<&String>::new());

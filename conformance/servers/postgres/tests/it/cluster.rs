@@ -8,7 +8,8 @@ async fn count(client: &tokio_postgres::Client) -> i64 {
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
 async fn databases_of_one_cluster_do_not_see_each_other() {
-    let (one, other) = (database().await.unwrap(), database().await.unwrap());
+    let one = database().await.unwrap();
+    let other = database().await.unwrap();
     assert_eq!(one.cluster().address(), other.cluster().address());
     let client = one.connect().await.unwrap();
     client.batch_execute("CREATE TABLE t ()").await.unwrap();

@@ -5,7 +5,8 @@ async fn shares_sessions(mode: PoolMode) -> bool {
     let database = database().await.unwrap();
     let pool = PgBouncer::start(database.cluster(), mode).await.unwrap();
     let url = pool.url(database.name(), database.name());
-    let (one, other) = (connect(&url).await.unwrap(), connect(&url).await.unwrap());
+    let one = connect(&url).await.unwrap();
+    let other = connect(&url).await.unwrap();
     one.batch_execute("SET search_path = of_the_first_client")
         .await
         .unwrap();

@@ -37,7 +37,8 @@ async fn passed(language: Language) -> Vec<String> {
 #[ignore = "needs the vendors' clients"]
 async fn the_official_clients_work_unchanged_and_pass_the_same_checks() {
     let [python, typescript] = Language::ALL.map(|language| tokio::spawn(passed(language)));
-    let (python, typescript) = (python.await.expect("Python"), typescript.await);
+    let python = python.await.expect("Python");
+    let typescript = typescript.await;
     assert!(!python.is_empty());
     assert_eq!(typescript.expect("TypeScript"), python);
 }

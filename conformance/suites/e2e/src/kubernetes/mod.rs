@@ -89,8 +89,9 @@ pub fn ready(resource: &Value) -> &Value {
     let conditions = resource["status"]["conditions"].as_array();
     let generation = &resource["metadata"]["generation"];
     let mut conditions = conditions.into_iter().flatten();
-    let found =
-        conditions.find(|it| it["type"] == "Ready" && it["observedGeneration"] == *generation);
+    let found = conditions.find(|condition| {
+        condition["type"] == "Ready" && condition["observedGeneration"] == *generation
+    });
     found.unwrap_or(&Value::Null)
 }
 
@@ -164,7 +165,8 @@ impl Cluster {
     pub async fn wait_for(&self, resource: &Value, reason: &str) -> Result<Value> {
         eventually(async || {
             let current = self.current(resource).await?;
-            let (name, status) = (&resource["metadata"], &current["status"]);
+            let name = &resource["metadata"];
+            let status = &current["status"];
             let missing = format!("{name} is not {reason}: {status:#}");
             Ok((ready(&current)["reason"] == reason)
                 .then_some(current)

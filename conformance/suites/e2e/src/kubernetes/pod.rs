@@ -59,7 +59,8 @@ impl Cluster {
     /// Returns an error if it cannot be started.
     pub async fn start_pod_with(&self, name: &str, replacement: &str) -> Result<Pod> {
         let template = self.pod_template().await?;
-        let (spec, container) = (&template["spec"], &template["spec"]["containers"][0]);
+        let spec = &template["spec"];
+        let container = &template["spec"]["containers"][0];
         let folder = self.plane.file(name);
         let root = folder.display().to_string();
         let mounts: Vec<_> = items(&container["volumeMounts"]).collect();
@@ -177,7 +178,10 @@ impl Pod {
         eventually(async || {
             ensure!(self.host.runs()?, "it ended:\n{}", self.host.output());
             let response = http.get(format!("{}{}", self.url, self.readiness_path));
-            let response = response.send().await.and_then(|it| it.error_for_status());
+            let response = response
+                .send()
+                .await
+                .and_then(|response| response.error_for_status());
             Ok(response.map(drop).map_err(|_| self.host.output()))
         })
         .await

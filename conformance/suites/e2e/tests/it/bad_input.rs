@@ -78,7 +78,8 @@ async fn a_component_that_is_too_large_or_needs_wasi_0_3_is_told_by_inspect_and_
     std::fs::write(file("default.toml"), config).unwrap();
     std::fs::write(file("less.toml"), less).unwrap();
     let run = async |command: &str, component: &str, config: &str| {
-        let (component, config) = (file(component), file(config));
+        let component = file(component);
+        let config = file(config);
         let arguments = [command.as_ref(), component.as_os_str(), "--config".as_ref()];
         let arguments = [&arguments[..], &[config.as_os_str()]].concat();
         let host = Host::start_with(&arguments, folder.path()).unwrap();
@@ -359,7 +360,8 @@ async fn a_host_that_is_not_granted_is_told_with_the_line_to_add() {
 async fn inspect_shows_what_a_sink_is_and_what_it_may_do() {
     let (world, _, config) = small_world().await.unwrap();
     let config = world.config_file(&config).unwrap();
-    let (component, folder) = (component().unwrap(), folder().unwrap());
+    let component = component().unwrap();
+    let folder = folder().unwrap();
     let run = |more: &[&std::ffi::OsStr]| {
         let mut arguments = vec![
             "inspect".as_ref(),

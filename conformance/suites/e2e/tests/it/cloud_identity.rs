@@ -70,7 +70,11 @@ impl Aws {
 
     /// Checks the session and the scope. botocore checks signatures in the sandbox's tests.
     fn admits(&mut self, headers: &HeaderMap) -> bool {
-        let header = |name| headers.get(name).map_or("", |it| it.to_str().unwrap());
+        let header = |name| {
+            headers
+                .get(name)
+                .map_or("", |value| value.to_str().unwrap())
+        };
         self.last_used = header("x-amz-security-token").into();
         let expiry = self.sessions.get(&self.last_used);
         expiry.is_some_and(|expiry| SystemTime::now() < *expiry)
@@ -82,11 +86,14 @@ impl Aws {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_opensearch_sink_signs_with_a_web_identity_across_a_refresh() {
     let search = Search::emulated().await.unwrap();
-    let (world, aws) = (&search.world, Arc::new(Mutex::new(Aws::default())));
+    let world = &search.world;
+    let aws = Arc::new(Mutex::new(Aws::default()));
     let state = aws.clone();
     let sts = move |body: String| async move { state.lock().unwrap().assume_role(&body) };
     let sts = serve(Router::new().fallback(sts)).await;
-    let (state, backend, client) = (aws.clone(), search.server.url(), reqwest::Client::new());
+    let state = aws.clone();
+    let backend = search.server.url();
+    let client = reqwest::Client::new();
     let gateway = move |method: Method, uri: Uri, mut headers: HeaderMap, body: String| async move {
         if !state.lock().unwrap().admits(&headers) {
             return (StatusCode::FORBIDDEN, HeaderMap::new(), String::new());
@@ -175,7 +182,8 @@ fn google_token(keys: &[Vec<u8>], host: &str, body: &str) -> (StatusCode, String
         let key = UnparsedPublicKey::new(&RSA_PKCS1_2048_8192_SHA256, key);
         key.verify(message.as_bytes(), &decode(signature)).is_ok()
     });
-    let Some(number) = signer.filter(|_| is_valid) else {
+    let signer = if is_valid { signer } else { None };
+    let Some(number) = signer else {
         return (
             StatusCode::BAD_REQUEST,
             json!({ "error": "invalid_grant" }).to_string(),
@@ -195,7 +203,8 @@ async fn the_webhook_sink_uses_a_service_account_across_a_key_rotation() {
     };
     let oauth = serve(Router::new().fallback(oauth)).await;
     let receiver = event_receiver::Server::start().await.unwrap();
-    let (url, component) = (receiver.url(), guest("webhook").unwrap());
+    let url = receiver.url();
+    let component = guest("webhook").unwrap();
     let table = world.table(&COLUMNS).await.unwrap();
     let sink = format!(
         "url = '{url}/hook'\nheaders.authorization = '{{{{sign:google}}}}'\n\
@@ -227,7 +236,7 @@ async fn the_webhook_sink_uses_a_service_account_across_a_key_rotation() {
             receiver
                 .received()
                 .iter()
-                .any(|it| it.header("authorization") == expected)
+                .any(|request| request.header("authorization") == expected)
         };
         host.until("the event", has_arrived).await;
         assert!(!host.output().contains("access-token"), "{}", host.output());

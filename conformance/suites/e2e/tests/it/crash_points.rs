@@ -88,14 +88,16 @@ impl Crash {
     /// Replaces the table with another one of the same name.
     fn swap(&self) {
         let schema = &self.schema;
-        let (a, b) = (format!("{schema}_a"), format!("{schema}_b"));
+        let a = format!("{schema}_a");
+        let b = format!("{schema}_b");
         self.control.swap_schemas(&a, &b).unwrap();
         self.control.drop_object(&format!("{b}.t")).unwrap();
     }
 
     /// Kills a worker in this stage, at the request after the first `requests` ones.
     async fn kill_at(&self, stage: Stage, to: To, requests: u64, is_applied: bool) {
-        let (world, table) = (&self.world, &self.table);
+        let world = &self.world;
+        let table = &self.table;
         let mut host = None;
         // The deletion can follow the switch at once, so its fault must be set before the swap.
         let is_deletion = stage == Stage::Housekeeping && matches!(to, To::Views);

@@ -19,12 +19,11 @@ const STALLS_AT: &str = "1400";
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs PostgreSQL"]
 async fn a_worker_killed_while_it_waits_for_the_service_holds_no_lock_and_loses_no_embedding() {
-    let (embedded, stalled) = (Arc::new(AtomicUsize::new(0)), Arc::new(Notify::new()));
-    let (count, stall, stalls) = (
-        embedded.clone(),
-        stalled.clone(),
-        Arc::new(AtomicUsize::new(0)),
-    );
+    let embedded = Arc::new(AtomicUsize::new(0));
+    let stalled = Arc::new(Notify::new());
+    let count = embedded.clone();
+    let stall = stalled.clone();
+    let stalls = Arc::new(AtomicUsize::new(0));
     let embed = async move |Json(request): Json<Value>| {
         let texts: Vec<String> = serde_json::from_value(request["input"].clone()).unwrap();
         if texts.iter().any(|text| text == STALLS_AT) && stalls.fetch_add(1, Relaxed) == 0 {
@@ -97,7 +96,8 @@ fn transform(endpoint: &str, dimensions: u32) -> String {
 }
 
 async fn check(world: &World, sink: &str, config: &str, error: Option<&str>) {
-    let (component, config) = (guest(sink).unwrap(), world.config_file(config).unwrap());
+    let component = guest(sink).unwrap();
+    let config = world.config_file(config).unwrap();
     let arguments = [
         "check".as_ref(),
         component.as_os_str(),
@@ -107,7 +107,11 @@ async fn check(world: &World, sink: &str, config: &str, error: Option<&str>) {
     let host = Host::start_with(&arguments, config.parent().unwrap()).unwrap();
     let ended = host.end(PATIENCE).await.unwrap();
     assert_eq!(ended.code, Some(error.is_some().into()), "{}", ended.output);
-    assert!(error.is_none_or(|it| ended.says(it)), "{}", ended.output);
+    assert!(
+        error.is_none_or(|error| ended.says(error)),
+        "{}",
+        ended.output
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -230,9 +234,11 @@ async fn start_llama_cpp() -> (tokio::process::Child, String) {
 async fn llama_cpp_finds_the_nearest_text_and_an_overlong_one_is_a_dead_letter() {
     let postgres = Postgres::start().await.unwrap();
     let (_server, url) = start_llama_cpp().await;
-    let (world, endpoint) = (&postgres.world, format!("{url}/v1/embeddings"));
+    let world = &postgres.world;
+    let endpoint = format!("{url}/v1/embeddings");
     let table = world.table(&[("k", "int"), ("v", "text")]).await.unwrap();
-    let (name, overlong) = (&table.name, "word ".repeat(3000));
+    let name = &table.name;
+    let overlong = "word ".repeat(3000);
     let insert = format!(
         "INSERT INTO {name} VALUES (1, 'Waterproof hiking boots'), (2, 'Espresso machine'), \
          (3, '{overlong}'), (4, 'Acoustic guitar'), (5, 'Dry food for puppies')"

@@ -135,7 +135,8 @@ async fn a_run_without_a_file_is_killed_and_continued_from_the_file_of_init() {
         let rows = client.query("SELECT * FROM orders", &[]).await;
         rows.is_ok_and(|rows| rows.len() == count)
     };
-    let (role, address) = (database.name(), database.cluster().address());
+    let role = database.name();
+    let address = database.cluster().address();
     let login = format!("{role}:{}", postgres_server::PASSWORD);
     let to = format!("--to postgres://{login}@{address}/{role}");
 
@@ -323,7 +324,8 @@ async fn a_built_in_sink_is_an_ordinary_component_that_a_file_overrides() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_tenant_runs_a_built_in_sink_that_commands_find_by_name() {
     let shell = Shell::new().await;
-    let (source, target) = (shell.world.url(), shell.world.turbopuffer.url());
+    let source = shell.world.url();
+    let target = shell.world.turbopuffer.url();
     let tenant = format!(
         "objects = ['materialize.public.*']\nmaterialize.url = '{source}'\ngrants.http = ['{target}']\n\
          secrets.turbopuffer_api_key = {{ env = 'TURBOPUFFER_API_KEY', hosts = ['{target}'] }}"

@@ -12,7 +12,8 @@ use tokio::net::TcpListener;
 
 /// Puts a gateway in front of `target`, and returns the configuration that uses it.
 pub async fn behind_gateway(config: &str, target: &str) -> String {
-    let (upstream, client) = (target.to_owned(), reqwest::Client::new());
+    let upstream = target.to_owned();
+    let client = reqwest::Client::new();
     let requests = Arc::new(AtomicUsize::new(0));
     let forward = async move |method: Method, uri: Uri, headers: HeaderMap, body: Bytes| {
         let refuse = |status, text: &'static str| (status, Bytes::from(text));

@@ -10,7 +10,8 @@ use serde_json::Value;
 
 async fn command(world: &World, line: &str) -> Ended {
     let words: Vec<_> = line.split(' ').map(AsRef::as_ref).collect();
-    let (folder, variables) = (world.file(""), [("MATERIALIZE_URL", world.url())]);
+    let folder = world.file("");
+    let variables = [("MATERIALIZE_URL", world.url())];
     let host = Host::start_from(&folder, &words, &folder, &variables).unwrap();
     host.end(PATIENCE).await.unwrap()
 }
@@ -30,10 +31,15 @@ async fn filled(world: &World) -> Table {
 
 fn files(world: &World) -> Vec<PathBuf> {
     let folders = world.file("user-state/mz-wasm-sink").read_dir().unwrap();
-    let folders = folders.flatten().filter_map(|it| it.path().read_dir().ok());
-    let files = folders.flatten().flatten().map(|it| it.path());
+    let folders = folders
+        .flatten()
+        .filter_map(|folder| folder.path().read_dir().ok());
+    let files = folders.flatten().flatten().map(|folder| folder.path());
     files
-        .filter(|it| it.extension().is_some_and(|it| it == "failure"))
+        .filter(|file| {
+            file.extension()
+                .is_some_and(|extension| extension == "failure")
+        })
         .collect()
 }
 
@@ -50,15 +56,15 @@ fn refusal(body: &'static str) -> Fault {
 async fn a_response_outlasts_the_run_until_retire_and_a_copy_has_its_own() {
     let world = World::start().await.unwrap();
     let table = filled(&world).await;
-    let (receiver, staging) = (
-        Server::start().await.unwrap(),
-        Server::start().await.unwrap(),
-    );
+    let receiver = Server::start().await.unwrap();
+    let staging = Server::start().await.unwrap();
     let flags = |to: &Server| {
-        let (table, url) = (&table.name, to.url());
+        let table = &table.name;
+        let url = to.url();
         format!("webhook --from {table} --key k --sink-id s --to {url}/canary-path")
     };
-    let (sink, copy) = (flags(&receiver), flags(&staging));
+    let sink = flags(&receiver);
+    let copy = flags(&staging);
     receiver.order([refusal("no such column \u{1b}[2Jcanary-row")]);
     let run = command(&world, &format!("run {sink} --once")).await;
     let origin = format!("The response of {}", receiver.url());
@@ -94,15 +100,11 @@ async fn a_response_outlasts_the_run_until_retire_and_a_copy_has_its_own() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the test components"]
 async fn a_secret_that_the_target_echoes_is_not_stored() {
-    let (world, receiver) = (
-        World::start().await.unwrap(),
-        Server::start().await.unwrap(),
-    );
-    let (table, component, url) = (
-        filled(&world).await,
-        guest("webhook").unwrap(),
-        receiver.url(),
-    );
+    let world = World::start().await.unwrap();
+    let receiver = Server::start().await.unwrap();
+    let table = filled(&world).await;
+    let component = guest("webhook").unwrap();
+    let url = receiver.url();
     let sink = format!("url = '{url}/hook'\n[checkpoint]\nstore = 'file:checkpoint'\n");
     let config = world.config_for(&component, &table, &url, &sink).unwrap();
     world.config_file(&config).unwrap();
@@ -137,7 +139,7 @@ async fn a_failed_open_is_shown_while_the_target_is_still_down() {
     let run = command(&kv.world, &format!("run {sink}")).await;
     assert_ne!(run.code, Some(0), "{}", run.output);
     let found = failure(&kv.world, &sink).await;
-    let seen = ["call", "method", "status"].map(|it| found[it].as_str());
+    let seen = ["call", "method", "status"].map(|field| found[field].as_str());
     assert_eq!(seen, [Some("open"), Some("GET"), Some("403")], "{found}");
 }
 
@@ -145,7 +147,8 @@ async fn a_failed_open_is_shown_while_the_target_is_still_down() {
 #[ignore = "needs PostgreSQL"]
 async fn the_whole_message_of_postgresql_is_shown() {
     let postgres = Postgres::start().await.unwrap();
-    let (world, table) = (&postgres.world, filled(&postgres.world).await);
+    let world = &postgres.world;
+    let table = filled(&postgres.world).await;
     let config = postgres.config(&[&table]).unwrap();
     world.config_file(&config).unwrap();
     let sink = format!(

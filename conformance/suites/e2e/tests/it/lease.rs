@@ -11,7 +11,8 @@ async fn a_worker_waits_after_a_crash_but_not_after_a_clean_stop() {
     let server = server.await.unwrap();
     let world = World::start().await.unwrap();
     let table = world.table(&[("id", "int")]).await.unwrap();
-    let (component, url) = (guest("minimal-rust").unwrap(), server.url());
+    let component = guest("minimal-rust").unwrap();
+    let url = server.url();
     let config = format!(
         "sink_id = 'lease'\nmaterialize.url = '{}'\nsource = {{ object = '{}', key = ['id'] }}\n\
          checkpoint.store = 'file:checkpoint'\ngrants.http = ['{url}']\ncomponent.cache_dir = {:?}\n\

@@ -41,7 +41,8 @@ async fn values_at_the_limit_are_written_and_longer_ones_refused_alone() {
     let world = World::start().await.unwrap();
     let columns = [("k", "text"), ("short", "text"), ("long", "text")];
     let table = world.table(&columns).await.unwrap();
-    let (at, over) = ("i".repeat(ID), "j".repeat(ID + 1));
+    let at = "i".repeat(ID);
+    let over = "j".repeat(ID + 1);
     let rows = [
         ("plain".to_owned(), 1, 1),
         (at.clone(), FILTERABLE, VALUE),

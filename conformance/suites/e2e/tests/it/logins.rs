@@ -13,16 +13,19 @@ use crate::verification::{ended, start};
 #[tokio::test(flavor = "multi_thread")]
 async fn a_health_check_revokes_no_token_and_a_worker_survives_commands_that_do() {
     let world = World::simulated(Default::default()).await.unwrap();
-    let (receiver, token) = (Server::start().await.unwrap(), world.file("token"));
+    let receiver = Server::start().await.unwrap();
+    let token = world.file("token");
     let accepted = Arc::new(AtomicUsize::new(0));
-    let (valid, counter) = (token.clone(), accepted.clone());
+    let valid = token.clone();
+    let counter = accepted.clone();
     receiver.refuse(move |request| {
         let expected = format!("Bearer {}", read_to_string(&valid).unwrap().trim());
         let is_valid = request.header("authorization") == expected;
         counter.fetch_add(usize::from(is_valid), Relaxed);
         (!is_valid).then_some(401)
     });
-    let (component, url) = (guest("webhook").unwrap(), receiver.url());
+    let component = guest("webhook").unwrap();
+    let url = receiver.url();
     let config = format!(
         "sink_id = 's'\nmaterialize.url = '{}'\nsource = {{ object = 't', key = ['k'] }}
 checkpoint.store = 'file:checkpoint'\ngrants.http = ['{url}']

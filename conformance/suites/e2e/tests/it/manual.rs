@@ -76,10 +76,8 @@ fn prose(page: &str) -> String {
 
 fn assert_generated(path: &str, name: &str, contents: &str) {
     let page = read(path);
-    let (start, end) = (
-        format!("<!-- generated: {name} -->"),
-        "<!-- end generated -->",
-    );
+    let start = format!("<!-- generated: {name} -->");
+    let end = "<!-- end generated -->";
     let (head, rest) = page.split_once(start.as_str()).unwrap();
     let (found, tail) = rest.split_once(end).unwrap();
     let contents = contents.trim();
@@ -218,7 +216,8 @@ fn anchors(page: &str) -> BTreeSet<String> {
             .to_lowercase()
             .replace(' ', "-");
         slug.retain(|c| c.is_alphanumeric() || c == '-' || c == '_');
-        let (mut anchor, mut repeats) = (slug.clone(), 0);
+        let mut anchor = slug.clone();
+        let mut repeats = 0;
         while !anchors.insert(anchor) {
             repeats += 1;
             anchor = format!("{slug}-{repeats}");
@@ -276,7 +275,8 @@ fn the_guide_shows_the_sources_of_the_examples() {
     let excerpts: Vec<_> = page.split("<!-- ").skip(1).collect();
     assert_eq!(excerpts.len(), 4);
     for excerpt in excerpts {
-        let (path, (_, code)) = (before(excerpt, " -->"), blocks(excerpt).next().unwrap());
+        let path = before(excerpt, " -->");
+        let (_, code) = blocks(excerpt).next().unwrap();
         assert!(read(path).contains(code), "{path} differs");
     }
 }
@@ -392,7 +392,8 @@ async fn getting_started_works() {
     let world = World::simulated(options).await.unwrap();
     let database = postgres_server::database().await.unwrap();
     let client = database.connect().await.unwrap();
-    let (name, address) = (database.name(), database.cluster().address());
+    let name = database.name();
+    let address = database.cluster().address();
     let url = format!("postgres://{name}@{address}/{name}");
     let folder = e2e::folder().unwrap();
     let config = folder.path().join("mz-wasm-sink.toml");

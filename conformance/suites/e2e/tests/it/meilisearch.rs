@@ -205,7 +205,8 @@ async fn the_kit_passes_and_names_the_guarantee() {
 async fn the_official_javascript_client_writes_and_reads() {
     let mut fixture = Fixture::start().await;
     fixture.component = "libraries-javascript";
-    let (url, file) = (&fixture.url, &fixture.config);
+    let url = &fixture.url;
+    let file = &fixture.config;
     let config = edited(
         &std::fs::read_to_string(file).unwrap(),
         &format!("http = [\"{url}\"]"),
@@ -303,10 +304,8 @@ async fn other_documents_survive_a_kill_a_swap_a_snapshot_a_repair_and_retiremen
     fixture.has(&["a", "c", "x", "y", "z"], Some(&host)).await;
 
     let name = &fixture.table;
-    let (drop, create) = (
-        format!("DROP TABLE {name}"),
-        format!("CREATE TABLE {name} (id int, v text)"),
-    );
+    let drop = format!("DROP TABLE {name}");
+    let create = format!("CREATE TABLE {name} (id int, v text)");
     fixture.world.sql(&[&drop, &create]).await.unwrap();
     fixture.sql("INSERT INTO TABLE VALUES (4, 'd')").await;
     fixture.has(&["d", "x", "y", "z"], Some(&host)).await;

@@ -54,7 +54,8 @@ async fn edited(postgres: &Postgres, table: &Table) {
 #[ignore = "needs PostgreSQL"]
 async fn a_repair_writes_the_wrong_rows_and_the_worker_goes_on() {
     let (postgres, table, mut host) = postgres().await;
-    let (world, component) = (&postgres.world, guest("postgres").unwrap());
+    let world = &postgres.world;
+    let component = guest("postgres").unwrap();
     edited(&postgres, &table).await;
     let dry = command(world, &component, "verify -- --repair --dry-run").await;
     dry.assert(1, &["3 rows would be rewritten", "nothing was repaired"]);
@@ -102,7 +103,8 @@ async fn documents_are_repaired_beside_a_running_worker() {
 #[ignore = "needs PostgreSQL"]
 async fn a_new_snapshot_replaces_the_rows_at_once_or_at_the_next_start() {
     let (postgres, table, mut host) = postgres().await;
-    let (world, component) = (&postgres.world, guest("postgres").unwrap());
+    let world = &postgres.world;
+    let component = guest("postgres").unwrap();
     let no_view = command(world, &component, "resnapshot -- --yes --view other").await;
     no_view.assert(1, &["there is no view \"other\"", &table.name]);
 
@@ -138,7 +140,8 @@ async fn right(postgres: &Postgres, table: &Table, host: &mut Host) {
 #[ignore = "needs PostgreSQL"]
 async fn a_damaged_checkpoint_is_reset_and_an_exported_one_can_come_back() {
     let (postgres, table, host) = postgres().await;
-    let (world, component) = (&postgres.world, guest("postgres").unwrap());
+    let world = &postgres.world;
+    let component = guest("postgres").unwrap();
     let shown = command(world, &component, "checkpoint show")
         .await
         .assert_clean();
@@ -190,7 +193,8 @@ async fn a_damaged_checkpoint_is_reset_and_an_exported_one_can_come_back() {
 #[ignore = "needs PostgreSQL"]
 async fn the_status_says_where_a_sink_is_while_it_runs_and_when_it_does_not() {
     let (postgres, table, host) = postgres().await;
-    let (world, component) = (&postgres.world, guest("postgres").unwrap());
+    let world = &postgres.world;
+    let component = guest("postgres").unwrap();
     let status = async || {
         let output = command(world, &component, "status -- --json --rows")
             .await
@@ -223,7 +227,8 @@ async fn the_status_says_where_a_sink_is_while_it_runs_and_when_it_does_not() {
 #[ignore = "needs PostgreSQL"]
 async fn a_retired_sink_leaves_nothing_behind_and_its_worker_stops() {
     let (postgres, table, host) = postgres().await;
-    let (world, component) = (&postgres.world, guest("postgres").unwrap());
+    let world = &postgres.world;
+    let component = guest("postgres").unwrap();
     let kept = command(world, &component, "retire -- --yes --keep-data").await;
     kept.assert_clean();
     let ended = host.end(PATIENCE).await.unwrap();

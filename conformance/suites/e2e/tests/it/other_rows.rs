@@ -48,7 +48,8 @@ impl Fixture {
     }
 
     fn configure(&self, tables: &[&str]) {
-        let (component, url) = (guest("meilisearch").unwrap(), self.server.url());
+        let component = guest("meilisearch").unwrap();
+        let url = self.server.url();
         let views = tables
             .iter()
             .map(|name| format!("{{ object = '{name}', key = ['k'] }}"));
@@ -267,10 +268,8 @@ async fn only_a_confirmed_replace_clears_a_target_that_was_shared() {
     let fixture = Fixture::new(Quirks::default()).await;
     fixture.add_foreign("main", "x");
     fixture.run(KEEP).await.assert_clean();
-    let (checkpoint, moved) = (
-        fixture.world.file("checkpoint"),
-        fixture.world.file("moved"),
-    );
+    let checkpoint = fixture.world.file("checkpoint");
+    let moved = fixture.world.file("moved");
     std::fs::rename(&checkpoint, &moved).unwrap();
     fixture
         .run("run --once")
@@ -360,7 +359,8 @@ async fn a_row_that_moves_between_two_views_of_one_collection_stays() {
 async fn init_refuses_other_rows_and_a_sink_that_is_not_leased_refuses_the_setting() {
     let fixture = Fixture::new(Quirks::default()).await;
     fixture.add_foreign("main", "x");
-    let (folder, component) = (fixture.world.file(""), guest("meilisearch").unwrap());
+    let folder = fixture.world.file("");
+    let component = guest("meilisearch").unwrap();
     std::fs::copy(component, folder.join("sink.wasm")).unwrap();
     let flags = format!("--from t --key k --to {}/v1/main", fixture.server.url());
     let run = async |line: String| {

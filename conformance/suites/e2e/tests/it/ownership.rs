@@ -16,7 +16,8 @@ async fn table(world: &World) -> Table {
 #[ignore = "needs PostgreSQL"]
 async fn a_displaced_postgres_sink_stops_and_can_be_given_its_table_back() {
     let postgres = Postgres::start().await.unwrap();
-    let (world, component) = (&postgres.world, guest("postgres").unwrap());
+    let world = &postgres.world;
+    let component = guest("postgres").unwrap();
     let table = table(world).await;
     let config = postgres.config(&[&table]).unwrap() + "on_existing = 'replace'\n";
     let mut first = postgres.host_with(&config).unwrap();
@@ -54,7 +55,8 @@ async fn a_displaced_postgres_sink_stops_and_can_be_given_its_table_back() {
 #[tokio::test(flavor = "multi_thread")]
 async fn turbopuffer_sinks_with_one_namespace_keep_their_documents_apart() {
     let world = World::start().await.unwrap();
-    let (table, component) = (table(&world).await, guest("turbopuffer").unwrap());
+    let table = table(&world).await;
+    let component = guest("turbopuffer").unwrap();
     let config = world.config(&table).unwrap() + "retired_grace = '0s'\n";
     let mut first = world.host_with(&config).unwrap();
     world.caught_up(&table, &mut first).await.unwrap();

@@ -104,10 +104,8 @@ async fn a_view_that_is_read_anew_stays_at_one_time_with_the_others() {
     let postgres = e2e::simulated(Postgres::start()).await.unwrap();
     let world = &postgres.world;
     let control = world.control().unwrap();
-    let (lost, kept) = (
-        world.table(&COLUMNS).await.unwrap(),
-        world.table(&COLUMNS).await.unwrap(),
-    );
+    let lost = world.table(&COLUMNS).await.unwrap();
+    let kept = world.table(&COLUMNS).await.unwrap();
     let tables = [&lost, &kept];
     let config = postgres.config(&tables).unwrap();
     let again = "source.on_history_loss = \"resnapshot\"\ncommit.idle_interval";
@@ -225,10 +223,8 @@ async fn counted(postgres: &Postgres, table: &Table, host: &mut Host) {
 
 /// Runs a command with the configuration of the last worker. Returns its output.
 async fn command(postgres: &Postgres, arguments: &[&str], succeeds: bool) -> String {
-    let (component, file) = (
-        guest("postgres").unwrap(),
-        postgres.world.file("mz-wasm-sink.toml"),
-    );
+    let component = guest("postgres").unwrap();
+    let file = postgres.world.file("mz-wasm-sink.toml");
     let mut arguments: Vec<&OsStr> = arguments.iter().map(AsRef::as_ref).collect();
     arguments.extend([OsStr::new("--config"), file.as_ref(), component.as_ref()]);
     let host = Host::start_with(&arguments, file.parent().unwrap()).unwrap();
@@ -258,7 +254,8 @@ async fn converted_values_verify_and_a_repair_does_not_cascade() {
         ("n", "text"),
     ];
     let table = world.table(&columns).await.unwrap();
-    let (name, owner) = (&table.name, postgres.connect().await.unwrap());
+    let name = &table.name;
+    let owner = postgres.connect().await.unwrap();
     let create = format!(
         "CREATE TABLE {name} (k smallint PRIMARY KEY,
            parent int REFERENCES {name} ON DELETE CASCADE DEFERRABLE, v text, n numeric(4, 2));
@@ -376,7 +373,8 @@ async fn each_refused_row_of_a_snapshot_is_one_dead_letter() {
     let count: usize = std::env::var("POSTGRES_ROWS").map_or(200, |rows| rows.parse().unwrap());
     let postgres = Postgres::start().await.unwrap();
     let table = postgres.world.table(&COLUMNS).await.unwrap();
-    let (name, owner) = (&table.name, postgres.connect().await.unwrap());
+    let name = &table.name;
+    let owner = postgres.connect().await.unwrap();
     // The first rule is applied in each pass over the batch, and the second only in the last.
     let create = format!("CREATE TABLE {name} (k int PRIMARY KEY, v varchar(1) CHECK (v <> 'x'))");
     owner.batch_execute(&create).await.unwrap();

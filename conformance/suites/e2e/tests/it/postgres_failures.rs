@@ -13,11 +13,10 @@ const COLUMNS: [(&str, &str); 2] = [("k", "int"), ("v", "text")];
 #[ignore = "needs PostgreSQL"]
 async fn any_message_of_a_commit_can_be_lost() {
     let postgres = Postgres::start().await.unwrap();
-    let (world, proxy) = (&postgres.world, &postgres.proxy);
-    let (a, b) = (
-        world.table(&COLUMNS).await.unwrap(),
-        world.table(&COLUMNS).await.unwrap(),
-    );
+    let world = &postgres.world;
+    let proxy = &postgres.proxy;
+    let a = world.table(&COLUMNS).await.unwrap();
+    let b = world.table(&COLUMNS).await.unwrap();
     let tables = [&a, &b];
     // The key exists already, so that every commit has the same messages.
     let change = async |k: usize, host: &mut Host| {

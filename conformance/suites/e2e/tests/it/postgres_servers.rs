@@ -186,7 +186,8 @@ async fn the_certificate_of_the_server_may_change() {
     let config = edited(&config, "attempts = 10", "attempts = 1000");
     // The proxy cannot read encrypted connections.
     let [proxy, server] = [postgres.proxy.address(), cluster.address()];
-    let (authority, database) = (cluster.authority_file(), &postgres.database);
+    let authority = cluster.authority_file();
+    let database = &postgres.database;
     let config = edited(
         &config,
         &format!("@{proxy}/{database}"),

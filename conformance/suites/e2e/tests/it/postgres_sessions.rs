@@ -69,7 +69,8 @@ async fn a_host_that_does_not_respond_does_not_hide_the_next_one() {
 async fn the_timeouts_of_a_role_or_database_do_not_end_a_slow_write() {
     let postgres = Postgres::start().await.unwrap();
     let table = postgres.world.table(&COLUMNS).await.unwrap();
-    let (name, database) = (&table.name, &postgres.database);
+    let name = &table.name;
+    let database = &postgres.database;
     insert(&postgres, &table, "(1, 'a')").await;
     let slow = format!(
         "CREATE TABLE {name} (k int PRIMARY KEY, v text);

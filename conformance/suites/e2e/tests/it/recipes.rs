@@ -100,10 +100,8 @@ impl Recipe {
 
     async fn run(&self, line: &str) -> Ended {
         let words: Vec<_> = line.split(' ').map(OsStr::new).collect();
-        let (folder, variables) = (
-            self.world.file(""),
-            [("OPENAI_API_KEY", "a-key-of-the-test")],
-        );
+        let folder = self.world.file("");
+        let variables = [("OPENAI_API_KEY", "a-key-of-the-test")];
         let host = Host::start_from(&folder, &words, &folder, &variables);
         host.unwrap().end(LIMIT).await.unwrap()
     }

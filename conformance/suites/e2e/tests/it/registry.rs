@@ -129,7 +129,7 @@ async fn every_command_takes_a_component_from_a_registry_and_a_restart_needs_non
     );
     let flags = flags
         .lines()
-        .map(|it| format!("--set={}", it.replacen(" = ", "=", 1)));
+        .map(|line| format!("--set={}", line.replacen(" = ", "=", 1)));
     let init = [
         "init",
         &name,
@@ -154,7 +154,7 @@ async fn every_command_takes_a_component_from_a_registry_and_a_restart_needs_non
     std::fs::write(cache, "").unwrap();
     let says = ["is not cached", "compiling without the cache"];
     let output = ended("check", &name).await.assert_clean();
-    assert!(says.iter().all(|it| output.contains(it)), "{output}");
+    assert!(says.iter().all(|text| output.contains(text)), "{output}");
 }
 
 #[tokio::test]

@@ -122,7 +122,8 @@ impl Relay {
             control.set_proved_key(name, key).unwrap();
         }
         let component = e2e::guest("relay").unwrap();
-        let (file, cache) = (json!(component), json!(e2e::cache(&component).unwrap()));
+        let file = json!(component);
+        let cache = json!(e2e::cache(&component).unwrap());
         let config = format!(
             "version = 2\nsink_id = 'relay'\nmaterialize.url = '{}'\nverify.on_start = false\n\
              source.views = [{{ object = 'items' }}, {{ object = 'top' }}]\n\

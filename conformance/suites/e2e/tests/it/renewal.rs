@@ -16,7 +16,8 @@ async fn a_new_instance_before_every_write_changes_nothing_in_the_target() {
     let mut host = world.host_with(&config).unwrap();
     let first = world.caught_up(&table, &mut host).await.unwrap();
     for k in 1..=10 {
-        let (before, kept) = (k - 1, k + 100);
+        let before = k - 1;
+        let kept = k + 100;
         let insert = format!("INSERT INTO {t} VALUES ({k}, 'new'), ({kept}, 'kept')");
         let update = format!("UPDATE {t} SET v = 'changed' WHERE k = {k}");
         let delete = format!("DELETE FROM {t} WHERE k = {before}");

@@ -261,12 +261,10 @@ async fn a_request_to_stop_ends_a_run_whose_log_nobody_reads() {
         caught & (1 << (Signal::SIGTERM as u64 - 1)) != 0
     };
     // Before its first log line, it could still stop cleanly. Some kernels hide what it waits for.
-    let (wchan, started) = (
-        format!("/proc/{}/wchan", run.id()),
-        std::time::Instant::now(),
-    );
+    let wchan = format!("/proc/{}/wchan", run.id());
+    let started = std::time::Instant::now();
     let is_blocked = || {
-        std::fs::read_to_string(&wchan).is_ok_and(|it| it.contains("pipe_write"))
+        std::fs::read_to_string(&wchan).is_ok_and(|state| state.contains("pipe_write"))
             || started.elapsed() > Duration::from_secs(10)
     };
     e2e::until("a blocked write to the log", async || {

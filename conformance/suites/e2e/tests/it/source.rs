@@ -226,7 +226,8 @@ async fn a_large_result_arrives_whole_and_without_rows_of_an_abandoned_one() {
     assert!(!session.next_block(&mut block, PATIENCE).await.unwrap());
 
     session.fetch("SELECT id, name FROM t").await.unwrap();
-    let (mut ids, mut is_complete) = (Vec::new(), false);
+    let mut ids = Vec::new();
+    let mut is_complete = false;
     while !is_complete {
         is_complete = session.next_block(&mut block, PATIENCE).await.unwrap();
         for row in block.rows() {

@@ -248,7 +248,8 @@ impl Deployment {
                 "the late rows are not there"
             );
         }
-        let (world, new) = (&self.world, &mut self.worker);
+        let world = &self.world;
+        let new = &mut self.worker;
         new.pause(false)?;
         world
             .exact_look(&self.table, new)
@@ -322,7 +323,8 @@ impl Deployment {
     /// and some are inserted again.
     async fn change(&mut self) -> anyhow::Result<()> {
         self.changes += 1;
-        let (t, n) = (&self.table.name, self.changes);
+        let t = &self.table.name;
+        let n = self.changes;
         let statements = [
             format!("UPDATE {t} SET v = 'change {n}'"),
             format!("DELETE FROM {t} WHERE k = 1"),
@@ -339,7 +341,8 @@ impl Deployment {
     /// Replaces the table with another one. Some keys are in both.
     async fn replace_table(&mut self) -> anyhow::Result<()> {
         self.changes += 1;
-        let (a, b) = (format!("{}_a", self.schema), format!("{}_b", self.schema));
+        let a = format!("{}_a", self.schema);
+        let b = format!("{}_b", self.schema);
         let other = format!("{b}.t");
         // The table of the previous case is still there, because a worker may have read it until
         // now.

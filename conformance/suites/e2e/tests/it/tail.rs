@@ -44,7 +44,8 @@ impl Tail {
     fn until(&mut self, column: &str, value: Value) -> Vec<Value> {
         let mut rows = Vec::new();
         while let Some(batch) = self.next() {
-            let (lower, upper) = (batch["lower"].as_u64(), batch["upper"].as_u64().unwrap());
+            let lower = batch["lower"].as_u64();
+            let upper = batch["upper"].as_u64().unwrap();
             for row in batch["rows"].as_array().unwrap() {
                 let time = row["ts"].as_u64().unwrap();
                 assert!(lower.is_none_or(|lower| lower <= time) && time < upper);
@@ -215,7 +216,8 @@ async fn it_begins_and_ends_when_it_is_told_to() {
     let from = world.read_time(&table).await.unwrap();
     insert(&world, &table, 3).await;
     let bound = world.now(&table).await.unwrap() + 1_500 * world.pace();
-    let (from, bound) = (from.to_string(), bound.to_string());
+    let from = from.to_string();
+    let bound = bound.to_string();
     let arguments = [
         &table.name,
         "--no-snapshot",
@@ -356,7 +358,8 @@ async fn a_constant_collection_is_shown_at_the_requested_time() {
 #[tokio::test(flavor = "multi_thread")]
 async fn several_objects_share_their_batches_and_resume_from_a_token() {
     let world = World::start().await.unwrap();
-    let (a, b) = (table(&world).await, table(&world).await);
+    let a = table(&world).await;
+    let b = table(&world).await;
     let mut tail = Tail::start(&world, &[&a.name, &b.name]);
     let snapshot = tail.next().unwrap();
     assert_eq!(snapshot["replace"], serde_json::json!([a.name, b.name]));

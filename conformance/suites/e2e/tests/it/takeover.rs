@@ -10,7 +10,8 @@ use e2e::{Host, PATIENCE, Postgres, guest};
 async fn a_repair_and_a_successor_get_the_sink_of_a_busy_worker() {
     let postgres = Postgres::start().await.unwrap();
     let table = postgres.world.table(&[("k", "int"), ("v", "text")]).await;
-    let (table, world) = (table.unwrap(), &postgres.world);
+    let table = table.unwrap();
+    let world = &postgres.world;
     let name = &table.name;
     let insert = format!("INSERT INTO {name} VALUES (1, 'a'), (2, 'a')");
     world.sql(&[&insert]).await.unwrap();
@@ -34,10 +35,8 @@ async fn a_repair_and_a_successor_get_the_sink_of_a_busy_worker() {
         }
     };
     let takeovers = async {
-        let (component, file) = (
-            guest("postgres").unwrap(),
-            world.config_file(&config).unwrap(),
-        );
+        let component = guest("postgres").unwrap();
+        let file = world.config_file(&config).unwrap();
         let mut repair = ["verify", "--repair", "--yes", "-c"]
             .map(AsRef::as_ref)
             .to_vec();

@@ -295,7 +295,8 @@ async fn vectors_keep_the_exact_bits_of_every_number() {
     let columns = [("k", "int"), ("v", "float8[]")];
     let table = world.table(&columns).await.unwrap();
     for (k, vector) in vectors.iter().enumerate() {
-        let (name, vector) = (&table.name, vector.join(","));
+        let name = &table.name;
+        let vector = vector.join(",");
         let insert = format!("INSERT INTO {name} VALUES ({k}, '{{{vector}}}')");
         world.sql(&[&insert]).await.unwrap();
     }

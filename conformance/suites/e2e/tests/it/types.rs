@@ -16,7 +16,8 @@ pub type Row = Vec<Option<String>>;
 pub fn recorded() -> (Vec<Column>, Vec<Row>) {
     let file = Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("../../fixtures/recordings/wire/type_formats.jsonl");
-    let (mut columns, mut rows) = (vec![Column::new("n0", "int").unwrap()], Vec::new());
+    let mut columns = vec![Column::new("n0", "int").unwrap()];
+    let mut rows = Vec::new();
     for line in std::fs::read_to_string(file).unwrap().lines() {
         let message: Value = serde_json::from_str(line).unwrap();
         let Ok(row) = serde_json::from_value::<Row>(message["DataRow"].clone()) else {
@@ -35,7 +36,8 @@ pub fn recorded() -> (Vec<Column>, Vec<Row>) {
                 );
             }
             Some("setup") if row.len() == 4 => {
-                let (oid, typmod) = (text(2).parse().unwrap(), text(3).parse().unwrap());
+                let oid = text(2).parse().unwrap();
+                let typmod = text(3).parse().unwrap();
                 columns.push(Column::exact(text(0), &text(1), oid, typmod));
             }
             _ => {}

@@ -83,7 +83,8 @@ impl Fixture {
         let mut copy = self.documents().await.swap_remove(0);
         let fields = copy.as_object_mut().unwrap();
         fields.retain(|name, _| !name.starts_with('$'));
-        (copy["id"], copy["k"]) = (json!(key.to_string()), json!(key));
+        copy["id"] = json!(key.to_string());
+        copy["k"] = json!(key);
         self.write(json!({ "upsert_rows": [copy] })).await;
     }
 
@@ -94,7 +95,9 @@ impl Fixture {
 
     async fn values(&self) -> Vec<String> {
         let documents = self.documents().await;
-        let values = documents.iter().filter_map(|it| it["v"].as_str());
+        let values = documents
+            .iter()
+            .filter_map(|document| document["v"].as_str());
         values.map(String::from).collect()
     }
 
@@ -224,7 +227,9 @@ async fn a_target_that_another_sink_has_written_is_not_repaired_and_the_metrics_
     ended(world, other).await.assert_clean();
     fixture.tamper().await;
     std::fs::write(world.file("token"), admin::TOKEN).unwrap();
-    fixture.edit_config(|it| it + "\n[admin]\nlisten = '127.0.0.1:0'\ntokens.ops.file = 'token'");
+    fixture.edit_config(|config| {
+        config + "\n[admin]\nlisten = '127.0.0.1:0'\ntokens.ops.file = 'token'"
+    });
 
     let mut host = start(world, &format!("run {REPAIRS}"));
     host.until_logged("and another sink has written to it")
@@ -249,7 +254,7 @@ async fn a_target_that_another_sink_has_written_is_not_repaired_and_the_metrics_
 async fn a_duplicated_key_must_have_one_of_its_rows_and_a_repair_writes_the_first() {
     let fixture = Fixture::with_history().await;
     let world = &fixture.world;
-    fixture.edit_config(|it| format!("version = 2\n{it}"));
+    fixture.edit_config(|config| format!("version = 2\n{config}"));
     // A repair skips keys that have changed at the last committed time.
     for row in ["(1, 'a twin'), (2, 'twin')", "(4, 'four')"] {
         let insert = format!("INSERT INTO t VALUES {row}");
@@ -411,7 +416,8 @@ async fn a_leased_sink_notices_an_emptied_store_at_its_next_start() {
     let table = world.table(&[("id", "int")]).await.unwrap();
     let insert = format!("INSERT INTO {} VALUES (1), (2)", table.name);
     world.sql(&[&insert]).await.unwrap();
-    let (component, url) = (guest("minimal-typescript").unwrap(), store.url());
+    let component = guest("minimal-typescript").unwrap();
+    let url = store.url();
     let config = format!(
         "sink_id = 'lease'\nmaterialize.url = '{}'\nsource = {{ object = '{}', key = ['id'] }}\n\
          checkpoint.store = 'file:checkpoint'\ngrants.http = ['{url}']\nsink.url = '{url}/stores/s'\n\
@@ -451,7 +457,8 @@ async fn a_leased_sink_that_cannot_list_says_at_a_resync_what_restores_lost_rows
     let store = kv_sim::Server::start(Default::default()).await.unwrap();
     let fixture = Fixture::without_history().await;
     let world = &fixture.world;
-    let (component, url) = (guest("minimal-rust").unwrap(), store.url());
+    let component = guest("minimal-rust").unwrap();
+    let url = store.url();
     let config = format!(
         "sink_id = 'lease'\nmaterialize.url = '{}'\nsource = {{ object = 't', key = ['k'] }}\n\
          checkpoint.store = 'file:checkpoint'\ngrants.http = ['{url}']\nsink.url = '{url}/stores/s'\n\
@@ -477,7 +484,8 @@ async fn a_repair_deletes_nothing_from_a_referenced_table() {
     let config = postgres.config(&[&table]).unwrap();
     world.config_file(&config).unwrap();
     ended(world, "run postgres --once").await.assert_clean();
-    let (editor, name) = (postgres.connect().await.unwrap(), &table.name);
+    let editor = postgres.connect().await.unwrap();
+    let name = &table.name;
     let edit = format!(
         "INSERT INTO {name} VALUES (7, 'foreign');
          CREATE TABLE notes (k int REFERENCES {name} ON DELETE CASCADE); INSERT INTO notes VALUES (7)"

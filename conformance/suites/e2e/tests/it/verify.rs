@@ -73,7 +73,8 @@ async fn every_type_is_equal_in_postgresql_and_a_changed_value_is_found() {
     assert_eq!(right["not_compared"], json!([]));
 
     // The last row has a value in every column.
-    let (last, others) = (rows - 1, &table.columns[2..]);
+    let last = rows - 1;
+    let others = &table.columns[2..];
     for column in others {
         let clear = format!("UPDATE types SET \"{column}\" = NULL WHERE n0 = {last}");
         editor.batch_execute(&clear).await.unwrap();

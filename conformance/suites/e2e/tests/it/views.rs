@@ -31,7 +31,8 @@ async fn write(world: Arc<World>, tables: [Table; 3], mut random: Random, stop: 
     let mut next = 0;
     while !stop.load(Ordering::Relaxed) {
         let table = &tables[random.below(3) as usize].name;
-        let (old, v) = (random.below(next.max(1)), random.below(1_000_000));
+        let old = random.below(next.max(1));
+        let v = random.below(1_000_000);
         let sql = match random.below(5) {
             0 => format!("UPDATE {table} SET v = 'u{v}' WHERE k = {old}"),
             1 => format!("UPDATE {table} SET v = 'all{v}'"),

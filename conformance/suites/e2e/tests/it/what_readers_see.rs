@@ -27,7 +27,8 @@ impl Transactional {
         let kv = Kv::start("transactional").await.unwrap();
         let table = kv.world.table(&COLUMNS).await.unwrap();
         let traffic = Arc::new(Traffic::default());
-        let (world, name) = (kv.world.clone(), table.name.clone());
+        let world = kv.world.clone();
+        let name = table.name.clone();
         tokio::spawn(change(world, name, Random::new(), traffic.clone()));
         let mut host = kv.host(&table).unwrap();
         let now = kv.world.now(&table).await.unwrap();
@@ -242,7 +243,8 @@ async fn the_look_ups_of_the_readme_leave_out_what_is_newer_and_tell_whether_the
 
     let update = format!("UPDATE {t} SET bids = 10 WHERE auction_id = 1");
     before_the_commit(&world, &mut host, &update).await;
-    let (early, older) = (json!(["lamp", "chair", "clock"]), json!(["chair", "clock"]));
+    let early = json!(["lamp", "chair", "clock"]);
+    let older = json!(["chair", "clock"]);
     // On a busy machine, the held request would time out and be repeated during the lookup.
     host.pause(true).unwrap();
     let found = looked_up(&world).await;

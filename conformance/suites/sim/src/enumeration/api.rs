@@ -120,7 +120,8 @@ impl Api {
         let mut api = self.clone();
         for key in (0..KEYS).cycle().take(KEYS * KEYS) {
             if !api.is_right(view, key) {
-                let (value, time) = (view[key], u64::MAX);
+                let value = view[key];
+                let time = u64::MAX;
                 api.apply(Change { key, value, time });
             }
         }

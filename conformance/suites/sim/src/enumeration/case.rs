@@ -103,7 +103,8 @@ impl Case {
 
     /// Returns the commands that would have something to write.
     pub(super) fn commands(&self) -> Vec<Step> {
-        let (scenario, frontier) = (&self.deployment.scenario, self.deployment.frontier());
+        let scenario = &self.deployment.scenario;
+        let frontier = self.deployment.frontier();
         // A command reads the committed frontier, so without history a worker must catch up first.
         if self.is_behind && !self.deployment.retains_history {
             return Vec::new();
@@ -133,7 +134,8 @@ impl Case {
 
     /// Returns the keys whose records equal their committed rows.
     fn committed_records(&self) -> Vec<Key> {
-        let (rows, api) = (self.committed_rows(), &self.deployment.environment.api);
+        let rows = self.committed_rows();
+        let api = &self.deployment.environment.api;
         let is_stored = |key: &Key| rows[*key].is_some() && api.is_right(&rows, *key);
         (0..KEYS).filter(is_stored).collect()
     }
@@ -168,7 +170,8 @@ impl Case {
                 }
             }
             Step::Repair => {
-                let (lost, shape) = (self.committed_records(), self.deployment.scenario.shape);
+                let lost = self.committed_records();
+                let shape = self.deployment.scenario.shape;
                 for key in &lost {
                     self.deployment.environment.api.records[shape.record_of(*key)] = None;
                 }
@@ -204,7 +207,8 @@ impl Case {
     }
 
     fn run_nightly(&mut self, quota: u64, changing: Option<Key>) -> bool {
-        let (mut last_error, mut has_refusals) = (None, false);
+        let mut last_error = None;
+        let mut has_refusals = false;
         for night in 0..NIGHTS {
             last_error = None;
             match self.run(Some(Stop::Quota(quota))) {
@@ -247,7 +251,9 @@ impl Case {
         self.is_behind = end != End::Finished;
         self.awaits_worker = false;
         let attempt = self.judge(WORKER, &end, &log, self.oracle.view());
-        if let Some(letters) = letters.filter(|_| end == End::Stopped) {
+        if let Some(letters) = letters
+            && end == End::Stopped
+        {
             let api = &self.deployment.environment.api;
             self.blame(
                 WORKER,
@@ -279,11 +285,13 @@ impl Case {
 
     /// Checks a process that was to bring the target to the rows `goal`.
     fn judge(&mut self, name: &'static str, end: &End, log: &Log, goal: Rows) -> Attempt {
-        (self.requests, self.processes) = (log.traffic.mutations, self.processes + 1);
+        self.requests = log.traffic.mutations;
+        self.processes = self.processes + 1;
         let letters = self.deployment.letters();
         if let Some(trace) = &mut self.trace {
             let requests: Vec<_> = log.requests.iter().map(ToString::to_string).collect();
-            let (requests, letters) = (requests.join(", "), letters.len());
+            let requests = requests.join(", ");
+            let letters = letters.len();
             trace.push(format!(
                 "{name}: {requests} -> {end:?}, {letters} dead letters"
             ));

@@ -104,7 +104,8 @@ impl Deployment {
             let Letter { view, key: id, .. } = self.locate(key);
             for (value, diff) in [(before[key], -1), (after[key], 1)] {
                 if let Some(value) = value {
-                    let (key, value) = (id.clone(), Some(value.to_string().into()));
+                    let key = id.clone();
+                    let value = Some(value.to_string().into());
                     self.environment.world.shards[view].change(time, &Row { key, value }, diff);
                 }
             }
@@ -115,7 +116,8 @@ impl Deployment {
     /// Returns the view of `key`, and the values of its key columns there.
     fn locate(&self, key: Key) -> Letter {
         let view = self.scenario.view_of(key);
-        let (id, tag) = (key as i64, Layout(view).has_tag().then(|| "tag".into()));
+        let id = key as i64;
+        let tag = Layout(view).has_tag().then(|| "tag".into());
         let key = world::Key { id, tag };
         Letter { view, time: 0, key }
     }
@@ -157,7 +159,8 @@ impl Deployment {
             }
         }
         let (process, sink, config, spec) = self.start(stop);
-        let (mut ledger, store) = (LedgerOptions::new(self.ledger.clone()), process.clone());
+        let mut ledger = LedgerOptions::new(self.ledger.clone());
+        let store = process.clone();
         ledger.dead_letters = Box::new(move || {
             let letters = Letters::parse(&store.lock().0.letters);
             Ok(letters.map_err(|error| error.to_string())?.entries)
@@ -184,7 +187,8 @@ impl Deployment {
 
     /// Runs `dlq replay` for the dead letters of committed rows.
     pub(super) fn replay(&mut self, stop: Option<Stop>) -> (End, Log) {
-        let (mut entries, frontier) = (self.letter_file().entries, self.frontier());
+        let mut entries = self.letter_file().entries;
+        let frontier = self.frontier();
         entries.retain(|entry| Some(entry.change.time) < frontier);
         let (end, log, resolved) = self.rewrite(entries, false, stop);
         let is_kept = |entry: &Entry| !resolved.contains(&entry.id);
@@ -212,7 +216,8 @@ impl Deployment {
     ) -> (End, Log, Vec<String>) {
         let seed = self.tick();
         let (process, mut sink, config, _) = self.start(stop);
-        let (mut source, mut replayed) = (process.connection(), Vec::new());
+        let mut source = process.connection();
+        let mut replayed = Vec::new();
         let letters: Arc<dyn DeadLetters> = Arc::new(process.clone());
         let (end, log) = self.execute(&process, async {
             let hooks = RepairHooks {
@@ -251,8 +256,10 @@ impl Deployment {
         SinkSpec,
     ) {
         let process = Process::new(self.scenario.clone(), self.environment.clone(), stop);
-        let (sink, store) = (process.clone(), process.clone());
-        let (shape, rejects) = (self.scenario.shape, self.environment.rejects);
+        let sink = process.clone();
+        let store = process.clone();
+        let shape = self.scenario.shape;
+        let rejects = self.environment.rejects;
         let is_leased = !shape.sends_events();
         let (mut sink, guarantee, mut schema) = if is_leased {
             let sink = Checkpointed::leased(sink, store, LeaseTerms::default());

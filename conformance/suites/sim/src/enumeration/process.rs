@@ -177,7 +177,9 @@ impl Process {
                 let is_kept = |key| !views.contains(&(self.scenario.view_of(key) as u32));
                 let clear = |api: &mut Api, _: &mut Log| {
                     let kept: Rows =
-                        std::array::from_fn(|key| api.records[key].filter(|_| is_kept(key)));
+                        std::array::from_fn(
+                            |key| if is_kept(key) { api.records[key] } else { None },
+                        );
                     api.records = kept;
                 };
                 self.request(clear).await
@@ -254,7 +256,8 @@ impl Sink for Process {
         _: String,
     ) -> Result<(), SinkError> {
         const MAX_BYTES: usize = 1 << 20;
-        let (info, first_request) = (rows.info().clone(), self.lock().1.requests.len());
+        let info = rows.info().clone();
+        let first_request = self.lock().1.requests.len();
         if !info.snapshot_of.is_empty() {
             self.clear(&info.snapshot_of, info.generation).await?;
         }

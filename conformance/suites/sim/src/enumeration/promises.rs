@@ -167,7 +167,8 @@ impl Oracle {
     }
 
     fn is_current(&self, change: Change) -> bool {
-        let (value, time) = (self.view()[change.key], u64::MAX);
+        let value = self.view()[change.key];
+        let time = u64::MAX;
         self.is_same(
             change,
             Change {
@@ -180,7 +181,8 @@ impl Oracle {
 
     /// Checks the requests of one process.
     pub(super) fn observe(&mut self, requests: &[Request]) -> Vec<Violation> {
-        let (shape, mut found) = (self.scenario.shape, Vec::new());
+        let shape = self.scenario.shape;
+        let mut found = Vec::new();
         for request in requests {
             let change @ Change { key, value, time } = request.change;
             if self.delivered.iter().any(|old| self.is_same(*old, change)) {
@@ -234,7 +236,8 @@ impl Oracle {
         };
         let view = self.view();
         let waits = |key| {
-            let (value, time) = (view[key], u64::MAX);
+            let value = view[key];
+            let time = u64::MAX;
             !self.is_settled(api, key)
                 && api.refusal(key, value).is_none()
                 && !has_letter(Change { key, value, time })
@@ -271,7 +274,8 @@ impl Oracle {
         letters: &[Change],
         lost: &[Key],
     ) -> Vec<Violation> {
-        let (view, conflicts) = (self.view(), std::mem::take(&mut self.conflicts));
+        let view = self.view();
+        let conflicts = std::mem::take(&mut self.conflicts);
         let mut found = Vec::new();
         for key in (0..KEYS).filter(|key| !lost.contains(key)) {
             if api.is_right(&view, key) {

@@ -193,7 +193,8 @@ impl Shape {
     /// Returns the view's state after each transaction, for all histories with up to `changes` changes.
     fn histories(self, changes: usize) -> Vec<Vec<Rows>> {
         let states = self.states();
-        let (mut all, mut shorter) = (Vec::new(), vec![(Vec::new(), changes)]);
+        let mut all = Vec::new();
+        let mut shorter = vec![(Vec::new(), changes)];
         for _ in 0..TRANSACTIONS {
             for (history, budget) in std::mem::take(&mut shorter) {
                 let last = history.last().copied().unwrap_or_default();
@@ -276,7 +277,8 @@ impl Scenario {
         let (settings, transactions) = name.rsplit_once(']')?.0.split_once(" [")?;
         let has = |word: &str| settings.split(' ').any(|found| found == word);
         let (shape, shape_name) = Shape::ALL.into_iter().find(|(_, name)| has(name))?;
-        let (mut history, mut rows) = (Vec::new(), Rows::default());
+        let mut history = Vec::new();
+        let mut rows = Rows::default();
         for transaction in transactions.split("] [") {
             for change in transaction.split_whitespace() {
                 let (key, value) = match change.split_once('=') {

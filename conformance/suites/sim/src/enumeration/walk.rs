@@ -83,7 +83,7 @@ impl Walk<'_> {
                 let rested = self.child(&child, Step::Rest, None);
                 // Nothing but the operator continues an interrupted replay.
                 let is_unfinished = command != Step::Repair && child.has_stop && !node.has_stop;
-                if let Some(rested) = rested.filter(|_| is_unfinished) {
+                if is_unfinished && let Some(rested) = rested {
                     self.child(&rested, Step::Replay, None);
                 }
             }

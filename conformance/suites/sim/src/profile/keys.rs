@@ -42,7 +42,8 @@ impl Profile {
         self.reloads = self.fat_value == 0 && dice.chance(500);
         if self.reloads && self.result_limit.is_none() && dice.chance(400) {
             // Only more than 100 keys are looked up by their buckets.
-            (self.keys, self.steps) = (120, self.steps.min(60));
+            self.keys = 120;
+            self.steps = self.steps.min(60);
         }
     }
 

@@ -84,7 +84,8 @@ impl Profile {
 
     /// Makes a convergent sink leased, and sometimes lets it share its target.
     pub(super) fn lease(&mut self, dice: &mut Dice) {
-        (self.stored, self.netted) = (true, dice.chance(700));
+        self.stored = true;
+        self.netted = dice.chance(700);
         let schema = &mut self.settings.schema;
         bind_component(schema, "model", Guarantee::Convergent, true);
         schema.settings.bind_to_target(Default::default());
@@ -108,16 +109,24 @@ impl Profile {
         let mut run = Self::without_ledger(seed);
         run.kind = dice.pick(&[Kind::Convergent, Kind::Convergent, Kind::AtLeastOnce]);
         run.stored = run.kind == Kind::AtLeastOnce;
-        (run.envelope, run.netted) = (Envelope::Upsert, !run.stored);
-        (run.settings, run.shares_catalog, run.result_limit) = (Settings::default(), false, None);
+        run.envelope = Envelope::Upsert;
+        run.netted = !run.stored;
+        run.settings = Settings::default();
+        run.shares_catalog = false;
+        run.result_limit = None;
         // An event sink would mostly stop on the other machine.
         run.enable_ledger(match run.stored {
             true => Ledgers::Shared,
             false => Ledgers::PerMachine,
         });
-        (run.views, run.constant, run.swaps_columns) = (1, 0, false);
-        (run.keys, run.fat_value, run.reverts) = (dice.pick(&[4, 12]), 0, true);
-        (run.steps, run.deadly) = (250, dice.pick(&[2, 10]));
+        run.views = 1;
+        run.constant = 0;
+        run.swaps_columns = false;
+        run.keys = dice.pick(&[4, 12]);
+        run.fat_value = 0;
+        run.reverts = true;
+        run.steps = 250;
+        run.deadly = dice.pick(&[2, 10]);
         run.history = 10_000;
         run.on_failure = OnFailure::Stall;
         let optional = [Fault::Kill, Fault::Pause];

@@ -16,7 +16,8 @@ impl Profile {
         }
         self.interruption_rate = Some(700);
         // Lost history would cause another snapshot, which hides what the interrupted one has left.
-        (self.history, self.settings.holds) = (3_600_000, Holds::Never);
+        self.history = 3_600_000;
+        self.settings.holds = Holds::Never;
         match (self.ledgers, self.envelope) {
             (None, Envelope::Diff) => self.repeat_first_snapshot(),
             (Some(_), envelope) if envelope == Envelope::Upsert || !self.adds_columns => {
@@ -30,11 +31,15 @@ impl Profile {
 
     /// Makes an event sink deliver snapshots at many times, and then the changes of those times.
     fn repeat_first_snapshot(&mut self) {
-        (self.interruption_rate, self.faults) = (Some(900), Faults::default());
+        self.interruption_rate = Some(900);
+        self.faults = Faults::default();
         // A successor reads at an earlier time only if the server chooses the time, which it does for a
         // single view without slices.
-        (self.views, self.constant, self.past_read_rate) = (1, 0, 900);
-        (self.result_limit, self.settings.memory_budget) = (None, None);
+        self.views = 1;
+        self.constant = 0;
+        self.past_read_rate = 900;
+        self.result_limit = None;
+        self.settings.memory_budget = None;
         // With few keys, a change often has the same key and position as a snapshot's row.
         self.keys = 2;
     }
@@ -43,7 +48,8 @@ impl Profile {
     /// at the full rate no worker commits before the calm phase, and nothing is left to resync.
     pub(super) fn draw_fault_rate(&mut self, dice: &mut Dice) {
         if self.possible_faults() == FOCUSED && dice.chance(850) {
-            (self.fault_rate, self.rival_rate) = (150, 40);
+            self.fault_rate = 150;
+            self.rival_rate = 40;
             self.deadly = self.deadly.div_ceil(10);
         }
     }

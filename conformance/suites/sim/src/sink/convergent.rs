@@ -109,7 +109,8 @@ impl Link {
         let id = self.target;
         let sent = wire::send(&self.sim, id, &mut self.dice, move |sim| {
             let at_once = sim.has_bug(ModelBug::TombstoneAsDelete);
-            let (view, docs) = (request.view, &request.docs);
+            let view = request.view;
+            let docs = &request.docs;
             let verdict = {
                 let mut state = sim.state();
                 let state = &mut *state;
@@ -138,7 +139,9 @@ impl Link {
 
     /// Does the compare-and-set of the control document. This also switches readers.
     async fn change_control(&mut self, commit: &Commit, active: Vec<Option<String>>) -> Answer<()> {
-        let (id, worker, commit) = (self.target, self.worker, commit.clone());
+        let id = self.target;
+        let worker = self.worker;
+        let commit = commit.clone();
         let known = (Some(commit.next.clone()), active.clone());
         self.known = None;
         let sent = wire::send(&self.sim, id, &mut self.dice, move |sim| {

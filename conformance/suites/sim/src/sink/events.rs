@@ -31,7 +31,8 @@ impl Link {
             self.store(&commit).await?;
         }
         let is_by_key = self.sim.state().profile.envelope == Envelope::Upsert;
-        let (each, mut position) = (self.dice.pick(&[1, 4, 100]), 0);
+        let each = self.dice.pick(&[1, 4, 100]);
+        let mut position = 0;
         for changes in changes.chunks(each) {
             self.linger().await;
             if is_by_key {
@@ -89,7 +90,9 @@ impl Link {
     }
 
     pub(super) async fn store(&mut self, commit: &Commit) -> Answer<()> {
-        let (id, worker, commit) = (self.target, self.worker, commit.clone());
+        let id = self.target;
+        let worker = self.worker;
+        let commit = commit.clone();
         let sent = wire::send(&self.sim, id, &mut self.dice, move |sim| {
             let found = sim.state().targets[id].checkpoint.clone();
             let blind = sim.has_bug(ModelBug::ClaimWithoutCompare) && commit.info.rows == 0;

@@ -39,7 +39,8 @@ impl Link {
 
     /// Reads the checkpoint. It sees the latest change.
     pub(super) async fn read(&mut self) -> Answer<Option<String>> {
-        let (target, worker) = (self.target, self.worker);
+        let target = self.target;
+        let worker = self.worker;
         let found = wire::send(&self.sim, target, &mut self.dice, move |sim| {
             note_end(sim, target, worker);
             let state = sim.state();

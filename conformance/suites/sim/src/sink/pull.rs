@@ -85,8 +85,10 @@ impl Link {
     /// Whether [`ModelBug::RejectsOnce`] applies to this refused row.
     fn skips_repeat(&self, change: &Change) -> bool {
         let state = self.sim.state();
-        let (world, target) = (&state.world, &state.targets[self.target]);
-        let (key, value) = (&change.row.key, &change.row.value);
+        let world = &state.world;
+        let target = &state.targets[self.target];
+        let key = &change.row.key;
+        let value = &change.row.value;
         let has_letter = |&(_, time): &(usize, u64)| {
             time < change.time
                 && target.was_rejected_in_load(world, (change.view, time), key, value)

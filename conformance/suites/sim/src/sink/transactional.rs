@@ -7,7 +7,8 @@ use crate::wire;
 
 impl Link {
     pub(super) async fn transact(&mut self, commit: Commit, changes: Vec<Change>) -> Answer<()> {
-        let (id, worker) = (self.target, self.worker);
+        let id = self.target;
+        let worker = self.worker;
         let sent = wire::send(&self.sim, id, &mut self.dice, move |sim| {
             let found = sim.state().targets[id].checkpoint.clone();
             let blind = sim.has_bug(ModelBug::ClaimWithoutCompare) && commit.info.rows == 0;

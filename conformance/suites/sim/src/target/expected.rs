@@ -111,7 +111,8 @@ impl Expected {
         }
         let mut actual = rows_at(shard, time, self.duplicates);
         if time > self.snapshot && self.duplicates == Duplicates::Replaced {
-            let (before, after) = (shard.keyed_at(time - 1), shard.keyed_at(time));
+            let before = shard.keyed_at(time - 1);
+            let after = shard.keyed_at(time);
             reported.retain(|key, change| {
                 let is_second = matches!(
                     (&*change, before.get(key)),

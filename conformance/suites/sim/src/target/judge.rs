@@ -87,7 +87,11 @@ impl Target {
 
     /// Whether the views have ended but await a snapshot, for which the frontier will move back.
     pub(crate) fn will_rewind(&self) -> bool {
-        let text = (self.checkpoint.as_ref()).filter(|_| self.frontier == Some(CLOSED));
+        let text = if self.frontier == Some(CLOSED) {
+            self.checkpoint.as_ref()
+        } else {
+            None
+        };
         let stored = text.and_then(|text| Checkpoint::parse(text, &self.sink_id).ok());
         stored.is_some_and(|stored| stored.views.iter().any(|view| view.needs_snapshot))
     }
@@ -117,7 +121,7 @@ impl Target {
                 self.upsert,
                 self.duplicates,
             );
-            if let Some(before) = self.expected[view].as_ref().filter(|_| is_resync) {
+            if is_resync && let Some(before) = self.expected[view].as_ref() {
                 expected.last_snapshot = before.last_snapshot;
             }
             let attempts = self.open_loads.extract_if(.., |(of, _)| *of == view);
@@ -138,7 +142,8 @@ impl Target {
         if frontier > world.clock + 1 && !is_over {
             return Err(format!("the frontier {frontier} is in the future"));
         }
-        let (lower, upper) = (commit.info.lower, commit.info.upper);
+        let lower = commit.info.lower;
+        let upper = commit.info.upper;
         let given_up = commit.info.rows == 0 && self.given_up.contains(&(worker, lower, upper));
         let shard = &world.shards[shard];
         left.extend(match given_up {
@@ -318,8 +323,10 @@ impl Target {
     /// Checks documents right after a request has changed them. Whichever worker sent it, readers
     /// must not see wrong rows.
     pub(crate) fn landed(&self, world: &World, view: usize, keys: &[&Key]) -> Verdict {
-        let (Store::Documents(documents), Some(expected)) = (&self.store, &self.expected[view])
-        else {
+        let Store::Documents(documents) = &self.store else {
+            return Ok(());
+        };
+        let Some(expected) = &self.expected[view] else {
             return Ok(());
         };
         let Some(visible) = documents.visible(view) else {
@@ -336,7 +343,10 @@ impl Target {
     /// exactly.
     pub(crate) fn check_at_rest(&self, world: &World) -> Verdict {
         for (view, expected) in self.expected.iter().enumerate() {
-            let (Store::Documents(documents), Some(expected)) = (&self.store, expected) else {
+            let Store::Documents(documents) = &self.store else {
+                continue;
+            };
+            let Some(expected) = expected else {
                 continue;
             };
             let visible = documents.visible(view).ok_or("readers find nothing")?;

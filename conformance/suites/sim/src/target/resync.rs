@@ -46,7 +46,11 @@ pub(super) fn check_sums(
     expected: &Expected,
 ) -> Result<(), String> {
     let mut sums = Bag::new();
-    for subject in effects.by_key.values().filter(|it| it.view == view) {
+    for subject in effects
+        .by_key
+        .values()
+        .filter(|subject| subject.view == view)
+    {
         let counts = if subject.of_snapshot {
             subject.time == expected.last_snapshot
         } else {

@@ -103,7 +103,8 @@ impl World {
     fn readable(&self, sql: &str) -> Result<(usize, u64), ServerError> {
         let object = self.read_by(sql)?;
         let as_of = number_after(sql, "AS OF ");
-        let (shard, time) = (object.shard, as_of.unwrap_or(self.clock));
+        let shard = object.shard;
+        let time = as_of.unwrap_or(self.clock);
         if time < self.since_of(object) {
             return Err(history_lost());
         }
@@ -216,7 +217,8 @@ impl World {
         let time = time.ok_or_else(history_lost)?;
         let shard = &self.shards[object.shard];
         shard.check_healthy(time..time + 1)?;
-        let (mut rows, mut keys) = (Vec::new(), BTreeSet::new());
+        let mut rows = Vec::new();
+        let mut keys = BTreeSet::new();
         for (row, count) in shard.at(time).into_iter().rev() {
             let value = |name: &str| value_of(name, &row).map(|value| value.to_string());
             let equals =

@@ -64,8 +64,10 @@ impl Subscription {
                 let time = dice.within(since..=world.clock);
                 // Bugs are most likely when a snapshot has the same time as a change.
                 let mut earlier = world.shards[self.object.shard].history.range(since..=time);
-                let change = earlier.next_back().filter(|_| dice.chance(700));
-                change.map_or(time, |(time, _)| *time)
+                match earlier.next_back() {
+                    Some((changed, _)) if dice.chance(700) => *changed,
+                    _ => time,
+                }
             }
             None => world.clock,
         };

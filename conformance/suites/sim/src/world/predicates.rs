@@ -29,7 +29,11 @@ impl Selection {
     pub(super) fn parse(query: &str) -> Self {
         Self {
             duplicates: query.contains("HAVING count(*) > 1"),
-            buckets: number_after(query, " % ").filter(|_| query.contains(BUCKET)),
+            buckets: if query.contains(BUCKET) {
+                number_after(query, " % ")
+            } else {
+                None
+            },
             slice: query.split_once("WHERE crc32").and_then(|(_, filter)| {
                 number_after(filter, " = ").zip(number_after(filter, " % "))
             }),
@@ -50,14 +54,21 @@ impl Selection {
     }
 
     fn hash(&self, row: &Row) -> u64 {
-        let value = row.value.as_ref().filter(|_| self.hashes_value);
+        let value = if self.hashes_value {
+            row.value.as_ref()
+        } else {
+            None
+        };
         BuildHasherDefault::<DefaultHasher>::new().hash_one((row.key.id, &row.key.tag, value))
     }
 }
 
 /// The names in the first `ROW(...)` of `sql`.
 fn columns(sql: &str) -> impl Iterator<Item = &str> {
-    let list = sql.split("ROW(").nth(1).and_then(|it| it.split(')').next());
+    let list = sql
+        .split("ROW(")
+        .nth(1)
+        .and_then(|rest| rest.split(')').next());
     list.unwrap_or_default().split('"').skip(1).step_by(2)
 }
 
@@ -88,7 +99,13 @@ pub(super) fn select(sql: &str, bag: &Bag, row_bytes: u64) -> Option<Vec<Vec<Str
             .filter(|row| remainder(sql, row) < Some(row_bytes))
             .collect();
         // They are in the order of their ids.
-        rows.sort_by_key(|row| row.key.tag.as_ref().filter(|_| column == "tag"));
+        rows.sort_by_key(|row| {
+            if column == "tag" {
+                row.key.tag.as_ref()
+            } else {
+                None
+            }
+        });
         let output = |row| {
             Some(vec![
                 value_of(column, row)?.to_string(),
@@ -97,7 +114,8 @@ pub(super) fn select(sql: &str, bag: &Bag, row_bytes: u64) -> Option<Vec<Vec<Str
         };
         return rows.into_iter().map(output).collect();
     };
-    let ((salt, _), mut buckets) = (digest.split_once('\'')?, BTreeMap::<_, (u64, u128)>::new());
+    let (salt, _) = digest.split_once('\'')?;
+    let mut buckets = BTreeMap::<_, (u64, u128)>::new();
     for row in rows {
         let (count, sum) = buckets.entry(remainder(sql, row)?).or_default();
         *count += 1;
@@ -117,7 +135,8 @@ pub(super) fn matches(filter: &str, row: &Row) -> bool {
         let byte = u8::from_str_radix(&sql[bucket / 8 * 2..][..2], 16).ok()?;
         Some((byte >> (bucket % 8)) & 1)
     };
-    let (id, tag) = (row.key.id as u64, row.key.tag.as_deref());
+    let id = row.key.id as u64;
+    let tag = row.key.tag.as_deref();
     after("get_bit('\\x").is_none_or(|sql| bit(sql) == Some(1))
         && number_after(filter, "\"id\" >= ").is_none_or(|bound| id >= bound)
         && number_after(filter, "\"id\" < ").is_none_or(|bound| id < bound)

@@ -149,7 +149,8 @@ mod tests {
     #[test]
     fn the_envelope_sees_one_row_come_go_or_be_replaced_and_else_a_violation() {
         let put = |value: &str| Upsert::Put(Some(value.into()));
-        let (a, b) = (row(1, "a"), row(1, "b"));
+        let a = row(1, "a");
+        let b = row(1, "b");
         for (changes, must) in [
             (vec![(&a, 1)], put("a")),
             (vec![(&a, -1)], Upsert::Delete),
@@ -169,7 +170,8 @@ mod tests {
 
     #[test]
     fn keys_are_judged_one_by_one() {
-        let (a, b) = (row(1, "a"), row(2, "b"));
+        let a = row(1, "a");
+        let b = row(2, "b");
         assert_eq!(upserts([(&a, 1), (&b, -1)]).len(), 2);
     }
 }

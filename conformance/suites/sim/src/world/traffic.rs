@@ -51,8 +51,9 @@ impl World {
         if self.objects.is_empty() {
             return;
         }
-        let mut times: Vec<_> = (0..dice.below(4))
-            .filter(|_| after < self.clock)
+        let count = dice.below(4);
+        let count = if after < self.clock { count } else { 0 };
+        let mut times: Vec<_> = (0..count)
             // Bugs are most likely at the last time before a frontier and at the first time after
             // it.
             .map(|_| match dice.below(4) {
@@ -87,7 +88,8 @@ impl World {
 
     /// Takes one step of a reload: adds a row for each id, or leaves only one row of each key.
     fn reload(&mut self, index: usize, time: u64, traffic: Traffic, dice: &mut Dice) {
-        let (layout, shard) = (self.objects[index].layout, self.objects[index].shard);
+        let layout = self.objects[index].layout;
+        let shard = self.objects[index].shard;
         if self.shards[shard].constant {
             return;
         }
@@ -104,13 +106,15 @@ impl World {
         }
         for id in 0..traffic.keys as i64 {
             let tag = layout.has_tag().then(|| Text::from("a"));
-            let (key, value) = (Key { id, tag }, self.value(traffic, dice));
+            let key = Key { id, tag };
+            let value = self.value(traffic, dice);
             self.shards[shard].change(time, &Row { key, value }, 1);
         }
     }
 
     fn change(&mut self, index: usize, time: u64, traffic: Traffic, dice: &mut Dice) {
-        let (layout, shard) = (self.objects[index].layout, self.objects[index].shard);
+        let layout = self.objects[index].layout;
+        let shard = self.objects[index].shard;
         let key = Key {
             id: dice.below(traffic.keys) as i64,
             tag: layout

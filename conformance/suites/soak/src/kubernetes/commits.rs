@@ -66,7 +66,9 @@ impl CommitLog {
                 for row in target.query(CHECKPOINTS, &[]).await.unwrap_or_default() {
                     let mut all = lock(&shared);
                     let commits = all.entry(row.get(0)).or_default();
-                    let (seen, epoch, frontier) = (Instant::now(), row.get(1), row.get(2));
+                    let seen = Instant::now();
+                    let epoch = row.get(1);
+                    let frontier = row.get(2);
                     if commits.last().is_none_or(|last| last.frontier != frontier) {
                         commits.push(Commit {
                             seen,
@@ -122,7 +124,8 @@ impl CommitLog {
     /// The changes of epoch after `since`. Each of the sinks must have one.
     pub fn takeovers(&self, sinks: &[String], since: Instant) -> Result<Takeovers> {
         let all = lock(&self.commits);
-        let (mut last_commit, mut gaps) = (since, Vec::new());
+        let mut last_commit = since;
+        let mut gaps = Vec::new();
         for sink in sinks {
             let pairs = all
                 .get(sink)

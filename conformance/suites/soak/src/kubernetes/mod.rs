@@ -66,7 +66,8 @@ pub async fn run(options: &Options) -> Result<()> {
         ..Default::default()
     };
     let server = postgres_server::Cluster::start(server).await?;
-    let (target, state) = (server.database().await?, server.database().await?);
+    let target = server.database().await?;
+    let state = server.database().await?;
     let cluster = Cluster::start(options.lease_seconds).await?;
 
     for table in TABLES {
@@ -94,7 +95,9 @@ pub async fn run(options: &Options) -> Result<()> {
     }
     let mut sinks = Vec::new();
     for at in 0..usize::from(options.sinks) {
-        let (tenant, name, view) = (TENANTS[at % 2], format!("s{at}"), TABLES[at % 3]);
+        let tenant = TENANTS[at % 2];
+        let name = format!("s{at}");
+        let view = TABLES[at % 3];
         resources.push(kubernetes::sink(tenant, &name, view));
         sinks.push((format!("{tenant}.{name}"), name, view));
     }
@@ -136,7 +139,8 @@ pub async fn run(options: &Options) -> Result<()> {
 /// Changes every view about once in each tick, and ends only with an error. The views stay small, so
 /// that the times are those of moves and not of writing rows.
 async fn change(world: Arc<World>, changes: Arc<Mutex<u64>>) -> Result<()> {
-    let (session, mut random) = (world.session().await?, Random::new());
+    let session = world.session().await?;
+    let mut random = Random::new();
     loop {
         tokio::time::sleep(TICK).await;
         let mut count = changes.lock().await;
@@ -250,10 +254,12 @@ impl Soak {
     }
 
     async fn scale_up(&mut self) -> Result<()> {
-        let (snapshots, started) = (self.snapshots(), Instant::now());
+        let snapshots = self.snapshots();
+        let started = Instant::now();
         self.add_pod().await?;
         let moved = self.settle().await?;
-        let (count, new) = (self.pods.len(), &self.pods[self.pods.len() - 1].name);
+        let count = self.pods.len();
+        let new = &self.pods[self.pods.len() - 1].name;
         ensure!(
             moved == self.sinks_of(new),
             "sinks have moved between old pods"
@@ -278,7 +284,8 @@ impl Soak {
             .flat_map(|pod| self.sinks_of(&pod.name))
             .collect();
         sinks.sort();
-        let (snapshots, started) = (self.snapshots(), Instant::now());
+        let snapshots = self.snapshots();
+        let started = Instant::now();
         for pod in &leaving {
             pod.host.terminate()?;
         }
@@ -350,7 +357,8 @@ impl Soak {
         }
         let mut owners = Owners::new();
         for sink in self.cluster.sinks().await? {
-            let (metadata, status) = (&sink["metadata"], &sink["status"]);
+            let metadata = &sink["metadata"];
+            let status = &sink["status"];
             let [Some(namespace), Some(name)] =
                 ["namespace", "name"].map(|key| metadata[key].as_str())
             else {

@@ -42,7 +42,7 @@ fn without_selectors(text: &str) -> String {
     let spans = text.split('`').map(|span| {
         let command = span.strip_prefix("mz-wasm-sink ").unwrap_or_default();
         let mut names = ["resnapshot", "checkpoint reset", "verify"].into_iter();
-        let Some(name) = names.find(|it| command.starts_with(it)) else {
+        let Some(name) = names.find(|name| command.starts_with(name)) else {
             return span.to_owned();
         };
         let options = [
@@ -51,7 +51,9 @@ fn without_selectors(text: &str) -> String {
             " --view notes",
             " --repair",
         ];
-        let options = options.into_iter().filter(|it| command.contains(it));
+        let options = options
+            .into_iter()
+            .filter(|option| command.contains(option));
         [name].into_iter().chain(options).collect()
     });
     spans.collect::<Vec<_>>().join("`")

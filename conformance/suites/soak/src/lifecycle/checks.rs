@@ -62,7 +62,8 @@ impl<T: Target> Scenario<T> {
                 view: SECOND_VIEW,
                 ..self.sink.clone()
             };
-            let (found, note) = (self.target.rows(&second).await?, &self.source.note);
+            let found = self.target.rows(&second).await?;
+            let note = &self.source.note;
             ensure!(
                 found == note.as_slice(),
                 "the target differs from the second view\n{found:?} instead of {note:?}"
@@ -104,7 +105,8 @@ impl<T: Target> Scenario<T> {
 
     pub async fn compare(&self) -> Result<Difference> {
         let traits = self.target.traits();
-        let (mut view, mut target) = (self.source.rows(), self.target.rows(&self.sink).await?);
+        let mut view = self.source.rows();
+        let mut target = self.target.rows(&self.sink).await?;
         // An added column alone causes no event.
         let is_kept = traits.keeps_removed_columns && self.source.extra == Extra::Absent;
         if traits.sends_events || is_kept {
@@ -142,7 +144,7 @@ impl<T: Target> Scenario<T> {
         let view = &verdict["views"][0];
         let keys = view["differences"].as_array().into_iter().flatten();
         let keys: BTreeSet<_> = keys
-            .filter_map(|it| Some(it["key"].get(KEY)?.as_str().unwrap_or("NULL")))
+            .filter_map(|event| Some(event["key"].get(KEY)?.as_str().unwrap_or("NULL")))
             .collect();
         let wrong = difference.missing.iter().chain(&difference.unexpected);
         let wrong: BTreeSet<_> = wrong.map(|row| key_sql(row.key)).collect();
@@ -172,7 +174,8 @@ impl<T: Target> Scenario<T> {
     /// Fails unless the target still has exactly these rows.
     pub async fn check_untouched(&self, before: &[Row], culprit: &str) -> Result<()> {
         let after = self.target.rows(&self.sink).await?;
-        let (lost, gained) = (subtract(before, &after), subtract(&after, before));
+        let lost = subtract(before, &after);
+        let gained = subtract(&after, before);
         ensure!(
             lost.is_empty() && gained.is_empty(),
             "{culprit} changed rows that it must leave alone\nlost {lost:?}, gained {gained:?}"

@@ -125,7 +125,9 @@ impl<T: Target> Scenario<T> {
         let Some(row) = rows.get(random.below(rows.len().max(1) as u64) as usize) else {
             return Ok(());
         };
-        let (target, sink, kind) = (&self.target, &self.sink, random.below(3));
+        let target = &self.target;
+        let sink = &self.sink;
+        let kind = random.below(3);
         let name = ["changing", "deleting", "copying"][kind as usize];
         self.trace(format_args!("{name} row {} in the target", row.key));
         match kind {
@@ -159,10 +161,12 @@ impl<T: Target> Scenario<T> {
             return self.write(random).await;
         }
         self.set_verifies(true).await?;
-        let (mut earlier, mut last) = (0, (0, Instant::now()));
+        let mut earlier = 0;
+        let mut last = (0, Instant::now());
         loop {
             let worker = self.worker.as_mut().context("no worker")?;
-            let (is_alive, log) = (worker.runs()?, worker.output());
+            let is_alive = worker.runs()?;
+            let log = worker.output();
             ensure!(is_alive, "the worker has stopped\n{}", tail(&log));
             let report = log
                 .lines()
@@ -188,7 +192,8 @@ impl<T: Target> Scenario<T> {
                     if restart == 2 || self.target.traits().is_leased {
                         self.stop().await?;
                     }
-                    (self.worker, earlier) = (None, total);
+                    self.worker = None;
+                    earlier = total;
                     self.source.publish().await?;
                     self.settle().await?;
                 }

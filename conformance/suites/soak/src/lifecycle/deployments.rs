@@ -71,7 +71,10 @@ impl<T: Target> Scenario<T> {
     /// Whether the trial is refused or not, the real receiver must still get its changes.
     pub async fn try_receiver(&mut self, random: &mut Random) -> Result<()> {
         let setting = self.target.other_receiver(&self.sink);
-        let Some(setting) = setting.filter(|_| !self.sink.is_derived) else {
+        if self.sink.is_derived {
+            return self.once(random).await;
+        }
+        let Some(setting) = setting else {
             return self.once(random).await;
         };
         self.stop_on_live_view().await?;
@@ -104,7 +107,7 @@ impl<T: Target> Scenario<T> {
             let edited = self.sink.toggled(Edit::Template);
             let refusal = Report::of(&self.attempt(&edited, ONCE).await?);
             ensure!(
-                (refusal.as_ref()).is_some_and(|it| it.code == "settings-changed"),
+                (refusal.as_ref()).is_some_and(|refusal| refusal.code == "settings-changed"),
                 "another template is not refused with settings-changed\n{refusal:?}"
             );
         }

@@ -140,10 +140,8 @@ impl<T: Target> Scenario<T> {
         command: &str,
         code: Option<&str>,
     ) -> Result<()> {
-        let (rows, letters) = (
-            self.target.rows(&self.sink).await?,
-            self.sink.dead_letters()?,
-        );
+        let rows = self.target.rows(&self.sink).await?;
+        let letters = self.sink.dead_letters()?;
         let (refusal, output) = if command == "run" {
             self.stop().await?;
             let worker = edited.spawn(&self.target, command)?;
@@ -154,7 +152,11 @@ impl<T: Target> Scenario<T> {
         } else {
             let ended = self.attempt(edited, command).await?;
             (
-                Report::of(&ended).filter(|_| ended.code != Some(0)),
+                if ended.code == Some(0) {
+                    None
+                } else {
+                    Report::of(&ended)
+                },
                 ended.output,
             )
         };
@@ -184,9 +186,9 @@ impl<T: Target> Scenario<T> {
         };
         let may_reject = is_local
             || (edited.has(Edit::Grant) && self.sink.dead_letter_lines()?.iter().all(is_too_large));
-        let is_expected = |it: &Report| {
-            code.map_or(may_reject || it.code != "dead-letter", |code| {
-                it.code == code
+        let is_expected = |report: &Report| {
+            code.map_or(may_reject || report.code != "dead-letter", |code| {
+                report.code == code
             })
         };
         ensure!(

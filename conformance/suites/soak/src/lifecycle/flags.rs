@@ -37,7 +37,9 @@ impl Sink {
         self.is_derived = true;
         self.set_materialize_url(&self.materialize_url.clone());
         let output = self.spawn(target, "check")?.end(timeout).await?.output;
-        let id = output.lines().find_map(|it| it.strip_prefix("sink id "));
+        let id = output
+            .lines()
+            .find_map(|line| line.strip_prefix("sink id "));
         let id = id.with_context(|| format!("`check` shows no sink id\n{output}"))?;
         self.id = id.trim().to_owned();
         Ok(())
@@ -58,7 +60,7 @@ impl Sink {
         // Another component or receiver would derive another id.
         let needs_file = self.has(Edit::Address)
             || self.has(Edit::Component)
-            || NEED_FILE.iter().any(|it| command.starts_with(it));
+            || NEED_FILE.iter().any(|prefix| command.starts_with(prefix));
         if !self.is_derived || self.mode != Mode::Run || needs_file {
             return None;
         }
@@ -69,7 +71,7 @@ impl Sink {
         let config = self.config(target);
         for line in config.lines() {
             if let Some((setting, value)) = line.split_once(" = ")
-                && !DERIVED.iter().any(|it| line.starts_with(it))
+                && !DERIVED.iter().any(|prefix| line.starts_with(prefix))
             {
                 let value = value.trim_matches('\'');
                 flags.extend(["--set".into(), format!("{setting}={value}")]);

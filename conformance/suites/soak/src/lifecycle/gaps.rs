@@ -95,7 +95,8 @@ impl<T: Target> Scenario<T> {
         if !self.target.traits().sends_events || self.sink.has_second_view {
             return self.write(random).await;
         }
-        let (deleted, updated) = (1, 2);
+        let deleted = 1;
+        let updated = 2;
         self.settle_on_live_view().await?;
         self.stop().await?;
         self.source.put(deleted, false);
@@ -150,10 +151,8 @@ impl<T: Target> Scenario<T> {
     async fn close_gap(&mut self, change: impl FnOnce(&mut Source)) -> Result<()> {
         self.settle_on_live_view().await?;
         self.stop().await?;
-        let (before, sent) = (
-            self.source.rows(),
-            self.target.events(&self.sink).await?.len(),
-        );
+        let before = self.source.rows();
+        let sent = self.target.events(&self.sink).await?.len();
         change(&mut self.source);
         self.source.publish_without_history().await?;
         self.settle().await?;

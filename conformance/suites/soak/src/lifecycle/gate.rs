@@ -21,9 +21,11 @@ pub struct Gate {
 impl Gate {
     pub async fn start(server: SocketAddr) -> Result<Self> {
         let (upstream, watcher) = watch::channel(Some(server));
-        let (mut addresses, mut listeners) = ([server; 2], JoinSet::new());
+        let mut addresses = [server; 2];
+        let mut listeners = JoinSet::new();
         for address in &mut addresses {
-            let (listener, watcher) = (TcpListener::bind("127.0.0.1:0").await?, watcher.clone());
+            let listener = TcpListener::bind("127.0.0.1:0").await?;
+            let watcher = watcher.clone();
             *address = listener.local_addr()?;
             listeners.spawn(async move {
                 while let Ok((client, _)) = listener.accept().await {

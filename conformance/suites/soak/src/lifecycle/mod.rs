@@ -126,7 +126,8 @@ pub struct Cycles {
 
 /// Runs `--crashes` with up to ten kills for each seed, so that first snapshots are tested often.
 pub async fn webhook(Cycles { cycles }: Cycles) -> Result<()> {
-    let (seeds, crashes) = (cycles.div_ceil(10), cycles.min(10));
+    let seeds = cycles.div_ceil(10);
+    let crashes = cycles.min(10);
     let flags = format!("--sink webhook --seeds {seeds} --crashes {crashes}");
     run_alias(flags, Random::new().below(1 << 32)).await
 }
@@ -177,7 +178,8 @@ pub async fn run(options: &Options) -> Result<()> {
         plans.iter().for_each(|plan| println!("{plan}"));
         return Ok(());
     }
-    let (count, started) = (plans.len(), Instant::now());
+    let count = plans.len();
+    let started = Instant::now();
     let runs = stream::iter(plans).map(|plan| run_seed(plan, options));
     let results: Vec<_> = runs.buffer_unordered(options.jobs.max(1)).collect().await;
     let mut failed: Vec<_> = results.into_iter().flatten().collect();
@@ -197,7 +199,8 @@ async fn run_seed(plan: Plan, options: &Options) -> Option<u64> {
         timeout: Duration::from_secs(options.timeout),
         is_verbose: options.verbose,
     };
-    let (seed, started) = (plan.seed, Instant::now());
+    let seed = plan.seed;
+    let started = Instant::now();
     if options.second_address {
         let error = second_address::play(seed, options.length, run)
             .await
@@ -214,12 +217,17 @@ async fn run_seed(plan: Plan, options: &Options) -> Option<u64> {
         return Some(seed);
     }
     let Err(failure) = (plan.sink.play)(&plan, run).await else {
-        let (name, time) = (plan.sink.name, started.elapsed());
+        let name = plan.sink.name;
+        let time = started.elapsed();
         println!("seed {seed} ({name}) passed in {time:.1?}");
         return None;
     };
     let (plan, failure) = shrink(plan, failure, run, options.shrink).await;
-    let numbers: Vec<_> = plan.steps.iter().map(|it| it.number.to_string()).collect();
+    let numbers: Vec<_> = plan
+        .steps
+        .iter()
+        .map(|step| step.number.to_string())
+        .collect();
     let steps = if numbers.is_empty() {
         String::new()
     } else {
@@ -261,7 +269,8 @@ async fn shrink(
         {
             shorter.steps.truncate(found.steps_begun);
             candidate = candidate.min(shorter.steps.len().saturating_sub(1));
-            (plan, failure) = (shorter, found);
+            plan = shorter;
+            failure = found;
         }
     }
     (plan, failure)

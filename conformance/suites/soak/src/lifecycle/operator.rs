@@ -61,7 +61,8 @@ impl<T: Target> Scenario<T> {
 
     /// Starts a worker if there is none. Returns its report if it does not catch up.
     pub async fn await_commit(&mut self) -> Result<Option<Report>> {
-        let (present, started) = (self.source.frontier()?, Instant::now());
+        let present = self.source.frontier()?;
+        let started = Instant::now();
         // Only a served sink, or one that follows the name, outlives a finished view.
         let is_finite =
             self.source.shape == Shape::Constants && !self.sink.follows && !self.sink.is_served();
@@ -79,7 +80,9 @@ impl<T: Target> Scenario<T> {
             }
             let status = self.sink.status(&worker).await;
             let worker = self.worker.insert(worker);
-            if let Some(report) = Report::of_stopped(&status).filter(|_| self.sink.is_served()) {
+            if let Some(report) = Report::of_stopped(&status)
+                && self.sink.is_served()
+            {
                 return Ok(Some(report));
             }
             if started.elapsed() > self.options.timeout {
@@ -189,7 +192,8 @@ impl<T: Target> Scenario<T> {
         if let Some(bug) = self.bug {
             bug.distort(&mut ended);
         }
-        let (id, code) = (&sink.label, ended.code);
+        let id = &sink.label;
+        let code = ended.code;
         let last = match ended.error() {
             "" => ended.output.lines().last().unwrap_or_default(),
             error => error,
@@ -287,9 +291,14 @@ fn is_rebuilding_ledger(log: &str) -> bool {
 
 /// The error of a process that should not have ended without one.
 pub fn report(ended: &Ended) -> Result<Report> {
-    let found = Report::of(ended).filter(|_| matches!(ended.code, Some(1..=3)));
+    let found = if matches!(ended.code, Some(1..=3)) {
+        Report::of(ended)
+    } else {
+        None
+    };
     found.with_context(|| {
-        let (code, log) = (ended.code, tail(&ended.output));
+        let code = ended.code;
+        let log = tail(&ended.output);
         format!("a process ended with {code:?} and reported no error\n{log}")
     })
 }

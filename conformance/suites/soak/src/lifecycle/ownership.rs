@@ -51,7 +51,7 @@ impl<T: Target> Scenario<T> {
             has_no_work
                 || refusal
                     .as_ref()
-                    .is_some_and(|it| it.code == ENVIRONMENT_CHANGED),
+                    .is_some_and(|refusal| refusal.code == ENVIRONMENT_CHANGED),
             "`{command}` does not refuse another environment\n{refusal:?}"
         );
         Ok(())
@@ -137,7 +137,7 @@ impl<T: Target> Scenario<T> {
             !shares_ledger
                 || refusal
                     .as_ref()
-                    .is_some_and(|it| it.code == "foreign-state"),
+                    .is_some_and(|refusal| refusal.code == "foreign-state"),
             "a second sink is not refused the ledger of the first\n{refusal:?}"
         );
         ensure!(
@@ -167,7 +167,9 @@ impl<T: Target> Scenario<T> {
         // A new sink id knows of no earlier events.
         self.target.reset_consumer().await?;
         self.settle().await?;
-        if let Some(worker) = old_worker.filter(|_| !traits.separates_sink_ids) {
+        if !traits.separates_sink_ids
+            && let Some(worker) = old_worker
+        {
             self.expect_stop(&old, worker, "a displaced").await?;
         }
         self.sink.replaces = false;

@@ -171,7 +171,8 @@ impl Plan {
     pub fn generate(seed: u64, length: usize) -> Self {
         // Small seeds give xorshift similar first outputs.
         let mut random = Random::seeded((seed ^ 0x5EED).wrapping_mul(0x9E37_79B9_7F4A_7C15));
-        let (follows, starts_empty) = (random.below(4) > 0, random.below(4) == 0);
+        let follows = random.below(4) > 0;
+        let starts_empty = random.below(4) == 0;
         let mode = pick(&mut random, &[Mode::Run, Mode::RunWithPaths, Mode::Serve]);
         let has_second_view = random.below(4) == 0;
         // Each seed leaves out half of the actions, so that the others meet more often.
@@ -240,12 +241,15 @@ impl Plan {
     /// Makes this action the only step, of a sink that has one view and a process of its own.
     pub fn isolate(&mut self, action: Action) {
         self.repeat(action, 1);
-        (self.mode, self.has_second_view, self.follows) = (Mode::Run, false, false);
+        self.mode = Mode::Run;
+        self.has_second_view = false;
+        self.follows = false;
     }
 
     /// Gives the first `count` steps this action, and removes the others.
     pub fn repeat(&mut self, action: Action, count: usize) {
-        (self.follows, self.uses_flags) = (true, false);
+        self.follows = true;
+        self.uses_flags = false;
         self.steps.truncate(count);
         for step in &mut self.steps {
             step.action = action;
@@ -400,13 +404,16 @@ impl fmt::Display for Plan {
         let follows = if self.follows { "" } else { ", not following" };
         let empty = if self.starts_empty { ", empty" } else { "" };
         let steps: Vec<_> = self.steps.iter().map(Step::to_string).collect();
-        let (seed, name, steps) = (self.seed, self.sink.name, steps.join("; "));
+        let seed = self.seed;
+        let name = self.sink.name;
+        let steps = steps.join("; ");
         let views = if self.has_second_view {
             ", two views"
         } else {
             ""
         };
-        let (mode, flags) = (self.mode, if self.uses_flags { ", flags" } else { "" });
+        let mode = self.mode;
+        let flags = if self.uses_flags { ", flags" } else { "" };
         let key = if self.watches_key { ", watching" } else { "" };
         write!(
             f,

@@ -137,7 +137,7 @@ impl<T: Target> Scenario<T> {
     async fn run(&mut self, plan: &Plan, steps_begun: &mut usize) -> Result<()> {
         self.user_data = self.target.user_data().await?;
         self.add_foreign_row(0).await?;
-        if plan.steps.iter().any(|it| it.action == Action::Restore) {
+        if plan.steps.iter().any(|step| step.action == Action::Restore) {
             self.target.back_up().await?;
         }
         // These actions choose the rows of the first snapshot.
@@ -152,7 +152,8 @@ impl<T: Target> Scenario<T> {
             *steps_begun += 1;
             self.trace(format_args!("step {step}"));
             self.creator.get_or_insert_with(|| self.sink.id.clone());
-            (self.may_stop, self.may_differ) = (false, false);
+            self.may_stop = false;
+            self.may_differ = false;
             self.add_foreign_row(*steps_begun).await?;
             // Another user takes over a key before the first step and before the final resync.
             if *steps_begun == 1 || step.action == Action::Resync {

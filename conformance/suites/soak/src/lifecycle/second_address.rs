@@ -64,7 +64,8 @@ struct Deployment {
 
 /// Plays `length` random steps during traffic.
 pub async fn play(seed: u64, length: usize, options: RunOptions) -> Result<()> {
-    let (mut source, receiver) = (Source::start(true).await?, Server::start().await?);
+    let mut source = Source::start(true).await?;
+    let receiver = Server::start().await?;
     source.recreate().await?;
     let state = postgres_server::database().await?;
     let separate = if seed % 4 == 3 {
@@ -89,13 +90,15 @@ pub async fn play(seed: u64, length: usize, options: RunOptions) -> Result<()> {
     let model = deployment.model.clone();
     receiver.refuse(move |request| {
         let event: Value = serde_json::from_slice(&request.body).ok()?;
-        let (key, mut model) = (Row::from_json(&event["row"], VALUE).ok()?.key, lock(&model));
+        let key = Row::from_json(&event["row"], VALUE).ok()?.key;
+        let mut model = lock(&model);
         let is_accepted = key % 2 == 0 || model.fixed.contains(&key);
         model.delivered.extend(is_accepted.then_some(key));
         (!is_accepted).then_some(413)
     });
 
-    let (mut random, model) = (Random::seeded(seed), deployment.model.clone());
+    let mut random = Random::seeded(seed);
+    let model = deployment.model.clone();
     let traffic = write_rows(&mut source, &model, random.fork());
     tokio::select! {
         biased;
@@ -126,7 +129,8 @@ impl Deployment {
         receiver: &Server,
         databases: [&Database<'_>; 2],
     ) -> Result<()> {
-        let (materialize, hook) = (source.url(), receiver.url());
+        let materialize = source.url();
+        let hook = receiver.url();
         for (machine, proxy) in self.machines.iter().enumerate() {
             let [state, checkpoints] = databases.map(|database| {
                 let server = database.cluster().address().to_string();
@@ -198,10 +202,8 @@ postgres.state.url = '{state}'"
     /// Sometimes cuts the next few statements of one store, and returns whether it will.
     fn plan_failure(&self, machine: usize, random: &mut Random) -> bool {
         let statement = STATEMENTS[random.below(4) as usize];
-        let (count, nth) = (
-            random.below(7).saturating_sub(3),
-            1 + random.below(3) as usize,
-        );
+        let count = random.below(7).saturating_sub(3);
+        let nth = 1 + random.below(3) as usize;
         for _ in 0..count {
             let (target, action) = if random.below(3) == 0 {
                 // The statement succeeds, but its response is lost.
@@ -280,7 +282,8 @@ postgres.state.url = '{state}'"
         let key = |line: &str| Ok(Row::from_json(&line.parse::<Value>()?["row_key"], VALUE)?.key);
         let lines = ended.output.lines().filter(|line| line.starts_with('{'));
         let listed: BTreeSet<_> = lines.map(key).collect::<Result<_>>()?;
-        let (lost, restored) = (&expected - &listed, &lock(&self.model).removed & &listed);
+        let lost = &expected - &listed;
+        let restored = &lock(&self.model).removed & &listed;
         ensure!(
             lost.is_empty(),
             "dead letters are lost\n{lost:?} on machine {machine}"

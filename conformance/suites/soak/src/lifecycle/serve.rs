@@ -38,8 +38,10 @@ impl Sink {
     /// Divides the settings between the tenant's file and the operator's. A running server applies them.
     pub fn write_directory(&self, target: &impl Target) -> Result<()> {
         let (tenant, name) = self.id.split_once('.').context("no tenant")?;
-        let (directory, token) = (self.directory(), self.folder.join("token"));
-        let (mut own, mut granted) = (String::new(), String::new());
+        let directory = self.directory();
+        let token = self.folder.join("token");
+        let mut own = String::new();
+        let mut granted = String::new();
         for line in self.config(target).lines() {
             match line.split(['.', ' ']).next() {
                 Some("sink_id" | "checkpoint") => {}
@@ -52,7 +54,8 @@ impl Sink {
         }
         if self.has(Edit::Grant) {
             // Other grants take their place, because `serve` ignores an invalid file.
-            let (gate, moved) = (target.gate(), self.toggled(Edit::Address));
+            let gate = target.gate();
+            let moved = self.toggled(Edit::Address);
             let [used, unused] = [self, &moved].map(|sink| gate.address(sink).to_string());
             granted = granted
                 .replace(&used, &unused)

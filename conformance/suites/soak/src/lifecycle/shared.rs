@@ -43,7 +43,8 @@ impl<T: Target> Scenario<T> {
             return Ok(());
         }
         let key = FIRST_REUSED_KEY + step.number as i64;
-        let (is_unseen, is_rejected) = (step.seed % 3 == 1, step.seed % 3 == 2);
+        let is_unseen = step.seed % 3 == 1;
+        let is_rejected = step.seed % 3 == 2;
         self.settle_on_live_view().await?;
         self.target.enforce_size_limit(&self.sink).await?;
         if is_unseen {

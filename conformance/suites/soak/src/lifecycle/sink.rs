@@ -90,7 +90,7 @@ impl Sink {
     /// The same sink with an edit, or without it if it has it already.
     pub fn toggled(&self, edit: Edit) -> Self {
         let mut sink = self.clone();
-        sink.edits.retain(|it| *it != edit);
+        sink.edits.retain(|other| *other != edit);
         sink.edits.extend((!self.has(edit)).then_some(edit));
         sink
     }
@@ -130,8 +130,10 @@ impl Sink {
 
     /// Writes the current settings, and starts a command that reads them.
     pub fn spawn(&self, target: &impl Target, command: &str) -> Result<Host> {
-        let (config, directory) = (self.file("toml"), self.directory());
-        let (exported, name) = (self.folder.join("exported"), self.served_name());
+        let config = self.file("toml");
+        let directory = self.directory();
+        let exported = self.folder.join("exported");
+        let name = self.served_name();
         let mut arguments: Vec<&OsStr> = command.split(' ').map(AsRef::as_ref).collect();
         let flags = self.flags(target, command);
         if let Some(flags) = &flags {
@@ -203,7 +205,11 @@ impl Sink {
             let [first, second] = [self.view, SECOND_VIEW].map(|name| view(name).join(", "));
             lines.push(format!("source.views = [{{ {first} }}, {{ {second} }}]"));
         } else {
-            lines.extend(view(self.view).iter().map(|it| format!("source.{it}")));
+            lines.extend(
+                view(self.view)
+                    .iter()
+                    .map(|setting| format!("source.{setting}")),
+            );
         }
         if self.skips_gaps {
             lines.push("source.on_history_loss = 'skip-to-now'\nsource.hold_limit = '15m'".into());
@@ -215,7 +221,11 @@ impl Sink {
             lines.push(format!("dead_letter.path = '{}.letters'", self.label));
             lines.push(format!("ledger.store = 'file:{}'", self.ledger));
         }
-        let replace = traits.replace_setting.filter(|_| self.replaces);
+        let replace = if self.replaces {
+            traits.replace_setting
+        } else {
+            None
+        };
         lines.extend(replace.map(|setting| format!("sink.{setting} = 'replace'")));
         lines.join("\n")
     }
@@ -237,7 +247,8 @@ impl Sink {
             let name = file.to_string_lossy();
             let partition = name.strip_prefix(&format!("{}.letters.", self.label));
             (name.contains(&self.id) && name.ends_with("dead-letters.jsonl"))
-                || partition.is_some_and(|it| it.chars().all(|c| c.is_ascii_hexdigit()))
+                || partition
+                    .is_some_and(|partition| partition.chars().all(|c| c.is_ascii_hexdigit()))
         });
         Ok(files.iter().map(|file| self.folder.join(file)).collect())
     }
@@ -246,10 +257,15 @@ impl Sink {
     fn latest_dead_letter_file(&self) -> Result<Option<PathBuf>> {
         let named = self.dead_letter_file();
         let paths = self.default_dead_letter_files()?.into_iter();
-        let paths = paths.filter(|it| named.is_some() != it.to_string_lossy().ends_with(".jsonl"));
+        let paths =
+            paths.filter(|path| named.is_some() != path.to_string_lossy().ends_with(".jsonl"));
         let paths = paths.chain(named.clone());
         let paths = paths.filter(|path| !self.staging_files.contains(path));
-        Ok(paths.max_by_key(|path| path.metadata().and_then(|it| it.modified()).ok()))
+        Ok(paths.max_by_key(|path| {
+            path.metadata()
+                .and_then(|metadata| metadata.modified())
+                .ok()
+        }))
     }
 
     /// The dead letters as they are stored, whether or not the host finds them. Leaves out the key
@@ -262,15 +278,20 @@ impl Sink {
                     .into_iter()
                     .flatten()
                     .flatten();
-                let files = files.map(|it| it.path());
+                let files = files.map(|file| file.path());
                 files
-                    .filter(|it| {
-                        let name = it.to_string_lossy();
-                        let suffix = name.rsplit_once("dead-letters.jsonl").map(|it| it.1);
-                        suffix
-                            .is_some_and(|it| it.chars().all(|c| c == '.' || c.is_ascii_hexdigit()))
+                    .filter(|file| {
+                        let name = file.to_string_lossy();
+                        let suffix = name.rsplit_once("dead-letters.jsonl").map(|parts| parts.1);
+                        suffix.is_some_and(|suffix| {
+                            suffix.chars().all(|c| c == '.' || c.is_ascii_hexdigit())
+                        })
                     })
-                    .max_by_key(|path| path.metadata().and_then(|it| it.modified()).ok())
+                    .max_by_key(|path| {
+                        path.metadata()
+                            .and_then(|metadata| metadata.modified())
+                            .ok()
+                    })
             }
             Mode::Run | Mode::RunWithPaths => self.latest_dead_letter_file()?,
         };
@@ -279,7 +300,9 @@ impl Sink {
             text => text?.unwrap_or_default(),
         };
         // A worker can be in the middle of appending the last line.
-        let lines = text.split_inclusive('\n').filter(|it| it.ends_with('\n'));
+        let lines = text
+            .split_inclusive('\n')
+            .filter(|line| line.ends_with('\n'));
         let letters: Vec<Value> = lines.map(serde_json::from_str).collect::<Result<_, _>>()?;
         let is_resolved = |letter: &Value| {
             let resolves = |other: &Value| {
@@ -309,8 +332,10 @@ impl Sink {
         for letter in &letters {
             // A snapshot supersedes what earlier ones have rejected for the same key. Rows without a key
             // all have the same one.
-            let is_later = |it: &Value| {
-                it["snapshot"] == true && it["key"] == letter["key"] && time(it) > time(letter)
+            let is_later = |other: &Value| {
+                other["snapshot"] == true
+                    && other["key"] == letter["key"]
+                    && time(other) > time(letter)
             };
             if letter["snapshot"] == true && letters.iter().any(is_later) {
                 continue;

@@ -95,7 +95,8 @@ impl<T: Target> Scenario<T> {
     async fn run_in_staging(&self, sink: &Sink, target: &T, command: &str) -> Result<()> {
         let ended = sink.spawn(target, command)?;
         let ended = ended.end(self.options.timeout).await?;
-        let (code, error) = (ended.code, ended.error());
+        let code = ended.code;
+        let error = ended.error();
         self.trace(format_args!("staging: `{command}` -> {code:?}: {error}"));
         ensure!(
             matches!(code, Some(0..=3)),

@@ -232,7 +232,7 @@ impl<T: Target> Scenario<T> {
         self.unlock_dead_letters().await?;
         if self.sink.rejects_bad_rows {
             let ended = self.attempt(&self.sink, REPLAY).await?;
-            let is_rejected = Report::of(&ended).is_some_and(|it| it.code == "dead-letter");
+            let is_rejected = Report::of(&ended).is_some_and(|report| report.code == "dead-letter");
             if ended.code != Some(0) && !is_rejected {
                 self.may_stop = true;
                 self.follow(&report(&ended)?).await?;
@@ -259,7 +259,8 @@ impl<T: Target> Scenario<T> {
     async fn discard_only_copies(&mut self) -> Result<()> {
         let ended = self.attempt(&self.sink, REPLAY).await?;
         if ended.output.contains("may be the only copy") {
-            let (view, mut left) = (self.source.rows(), self.sink.dead_letters()?);
+            let view = self.source.rows();
+            let mut left = self.sink.dead_letters()?;
             left.retain(|letter| view.iter().any(|row| row.key == letter.key));
             ensure!(left.is_empty(), "a replay left rows of the view\n{left:?}");
             self.command("dlq discard --all --yes").await?;

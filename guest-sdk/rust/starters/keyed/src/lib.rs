@@ -39,7 +39,8 @@ impl ListDocuments for Store {
     fn list(&self, host: &impl Host, view: &str, after: Option<&[u8]>, max: u32) -> Result<Page> {
         let encode =
             |text: &[u8]| String::from_iter(text.iter().map(|byte| format!("%{byte:02X}")));
-        let (view, after) = (encode(view.as_bytes()), encode(after.unwrap_or_default()));
+        let view = encode(view.as_bytes());
+let after = encode(after.unwrap_or_default());
         let url = format!("{}?prefix={view}/&after={after}&limit={max}", self.url);
         let response = host.send(Request::new("GET", url))?;
         let listing: Listing = match response.status {

@@ -80,7 +80,8 @@ impl State {
                 let lifetime = lifetime.min(MAX_LIFETIME);
                 let margin = (lifetime / 10).min(EXPIRY_MARGIN);
                 self.token = Some((scheme, now + (lifetime - margin)));
-                (self.error, self.failures) = (None, 0);
+                self.error = None;
+                self.failures = 0;
                 (lifetime / 2).max(MIN_PAUSE)
             }
             Err(error) => {
@@ -89,7 +90,8 @@ impl State {
                 backoff(self.failures - 1)
             }
         };
-        (self.next_fetch, self.is_fetching) = (Some(now + pause), false);
+        self.next_fetch = Some(now + pause);
+        self.is_fetching = false;
     }
 }
 
@@ -132,11 +134,14 @@ impl TokenCache {
     /// Returns an error if the endpoint is failing, so that the refusal may not be final.
     pub(crate) async fn replace(&self, refused: Option<&str>) -> Result<bool, String> {
         self.0.state.send_modify(|state| {
-            let is_current = state.usable().is_some_and(|it| it.sent_secret() == refused);
+            let is_current = state
+                .usable()
+                .is_some_and(|token| token.sent_secret() == refused);
             let since = state.last_forced.map(|at| at.elapsed());
             let is_allowed = since.is_none_or(|since| since >= FORCED_REFRESH_INTERVAL);
             if is_current && is_allowed && state.error.is_none() {
-                (state.next_fetch, state.last_forced) = (None, Some(Instant::now()));
+                state.next_fetch = None;
+                state.last_forced = Some(Instant::now());
             }
         });
         self.fetch_if_due();

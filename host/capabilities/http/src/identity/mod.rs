@@ -77,7 +77,8 @@ pub(crate) async fn check(config: &Config) -> Vec<Finding> {
 async fn obtain(config: &Config, name: &str, settings: &IdentityRule) -> Result<(), String> {
     let build = || {
         let key = settings.secret().map(|secret| config.secret(secret));
-        let (key, proxy) = (key.transpose()?, crate::proxy::proxy(config)?);
+        let key = key.transpose()?;
+        let proxy = crate::proxy::proxy(config)?;
         rule(config, (name, settings), key.as_deref(), proxy.as_ref())
     };
     let rule = build().map_err(|error| error.to_string())?;

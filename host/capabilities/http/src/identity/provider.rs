@@ -89,7 +89,11 @@ impl Provider {
             cloud: cloud.clone(),
             session_name: session_name(sink_id),
             key,
-            proxy: proxy.filter(|_| local_endpoint(cloud).is_none()).cloned(),
+            proxy: if local_endpoint(cloud).is_none() {
+                proxy.cloned()
+            } else {
+                None
+            },
         })
     }
 
@@ -228,7 +232,10 @@ impl Provider {
 
 /// The code of an STS or OAuth error, such as `AccessDenied`.
 fn error_code(error: &reqsign_core::Error) -> Option<String> {
-    let mut entries = error.context().iter().filter_map(|it| it.split_once(": "));
+    let mut entries = error
+        .context()
+        .iter()
+        .filter_map(|part| part.split_once(": "));
     let (_, code) = entries.find(|(name, _)| matches!(*name, "error_code" | "oauth_error"))?;
     let is_word = code.len() <= 40 && code.bytes().all(|b| b.is_ascii_alphabetic() || b == b'_');
     is_word.then(|| code.into())

@@ -21,8 +21,8 @@ const PROOF: &str = "proof-of-identity";
 /// Issues `issued-token-N` in each protocol, and refuses requests without that protocol's proof.
 fn issue(uri: &Uri, headers: &HeaderMap, body: &str, number: usize) -> (StatusCode, String) {
     let form: HashMap<_, _> = url::form_urlencoded::parse(body.as_bytes()).collect();
-    let has = |name: &str, value: &str| form.get(name).is_some_and(|it| it == value);
-    let header = |name: &str, value: &str| headers.get(name).is_some_and(|it| it == value);
+    let has = |name: &str, value: &str| form.get(name).is_some_and(|found| found == value);
+    let header = |name: &str, value: &str| headers.get(name).is_some_and(|found| found == value);
     let token = format!("issued-token-{number}");
     let bearer = |seconds: u64| json!({ "access_token": token, "expires_in": seconds }).to_string();
     let container = |expiry: Timestamp| {
@@ -70,8 +70,10 @@ struct Mocks {
 impl Mocks {
     /// The target refuses the first token at `/revoked` and `/stale`.
     async fn start() -> Self {
-        let (fetches, seen) = (Arc::new(Mutex::new(0)), Arc::new(Mutex::new(String::new())));
-        let (count, log) = (fetches.clone(), seen.clone());
+        let fetches = Arc::new(Mutex::new(0));
+        let seen = Arc::new(Mutex::new(String::new()));
+        let count = fetches.clone();
+        let log = seen.clone();
         let endpoint = move |uri: Uri, headers: HeaderMap, body: String| async move {
             let mut count = count.lock().unwrap();
             *count += 1;
@@ -81,7 +83,8 @@ impl Mocks {
             issue(&uri, &headers, &body, *count).into_response()
         };
         let target = move |uri: Uri, headers: HeaderMap| async move {
-            let (headers, mut log) = (format!("{headers:?}"), log.lock().unwrap());
+            let headers = format!("{headers:?}");
+            let mut log = log.lock().unwrap();
             *log += &headers;
             if uri.path() == "/revoked" && headers.contains("issued-token-1") {
                 return (StatusCode::UNAUTHORIZED, String::new());
@@ -106,7 +109,8 @@ impl Mocks {
     }
 
     fn config(&self, rule: &str) -> Config {
-        let (target, rule) = (&self.target, rule.replace("URL", &self.endpoint));
+        let target = &self.target;
+        let rule = rule.replace("URL", &self.endpoint);
         let text = format!(
             "sink_id = 's'\nmaterialize.url = 'postgres://h'\nsource.object = 'a.b.c'\n\
              grants.http = ['{target}']\nsigning.r = {{ hosts = ['{target}'], {rule} }}"

@@ -67,12 +67,15 @@ impl Finder {
     /// took.
     pub(super) fn find(&self, text: &[u8], part: Range<usize>) -> (Vec<Found>, usize) {
         let next = |state, byte| self.heads.next_state(Anchored::No, state, byte);
-        let (mut found, mut moves, mut compared) = (Vec::new(), 0, 0);
+        let mut found = Vec::new();
+        let mut moves = 0;
+        let mut compared = 0;
         let mut plain = self.start;
         let mut others = Vec::new();
         let mut later: [Vec<StateID>; AHEAD] = Default::default();
         // No escape ends at or after `settled`.
-        let (mut at, mut settled) = (part.start, part.start);
+        let mut at = part.start;
+        let mut settled = part.start;
         while at <= part.end {
             if others.is_empty() && at >= settled {
                 // Without escapes there is only one state, which needs none of the bookkeeping below.

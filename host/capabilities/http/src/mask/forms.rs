@@ -161,7 +161,7 @@ pub(super) fn is_lead(byte: u8) -> bool {
 pub(super) fn escapes(text: &[u8]) -> [Option<(u8, usize)>; 2] {
     let skipped = line_break(text);
     let rest = &text[skipped..];
-    let plain = rest.first().filter(|_| skipped > 0);
+    let plain = if skipped > 0 { rest.first() } else { None };
     [
         escaped(rest).map(|(byte, length)| (byte, skipped + length)),
         plain.map(|byte| (*byte, skipped + 1)),

@@ -22,7 +22,9 @@ struct Totals {
 
 /// Sends rows like a sink that has 16 requests open.
 async fn load(rows: u32, server: impl Fn(u32) -> Reply) -> Totals {
-    let (queue, usage, requests) = (OriginQueue::default(), Usage::default(), Cell::new(0));
+    let queue = OriginQueue::default();
+    let usage = Usage::default();
+    let requests = Cell::new(0);
     let send = async |row| {
         let mut ticket = queue.ticket();
         loop {
@@ -58,7 +60,8 @@ async fn a_quota_is_used_up_with_few_refusals() {
         for (is_aligned, has_header) in [(true, true), (true, false), (false, true), (false, false)]
         {
             let start = Instant::now();
-            let (ends, used) = (Cell::new(start + window), Cell::new(0));
+            let ends = Cell::new(start + window);
+            let used = Cell::new(0);
             let totals = load(60 * WINDOWS, |_| {
                 let now = Instant::now();
                 while now >= ends.get() {
@@ -104,12 +107,14 @@ async fn an_origin_that_refuses_everything_fails_the_whole_queue() {
 
 #[tokio::test(start_paused = true)]
 async fn a_wait_of_hours_is_not_waited_out() {
-    let (start, hours) = (Instant::now(), Duration::from_secs(3 * 3600));
+    let start = Instant::now();
+    let hours = Duration::from_secs(3 * 3600);
     let totals = load(1000, |_| Err(Some(hours))).await;
     assert_eq!((totals.requests, totals.not_sent), (16, 984));
     assert!(start.elapsed() < 2 * LATENCY);
 
-    let (queue, usage) = (OriginQueue::default(), Usage::default());
+    let queue = OriginQueue::default();
+    let usage = Usage::default();
     let mut ticket = queue.ticket();
     ticket.admit(&usage).await.unwrap();
     assert!(!ticket.refused(Some(hours)));

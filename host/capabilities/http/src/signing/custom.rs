@@ -129,7 +129,8 @@ impl Scheme for HmacSha256 {
         let mut mac = Context::with_key(&self.key);
         self.message.write(in_message, |piece| mac.update(piece));
         let signature = mac.sign();
-        let (hex, base64) = (hex::encode(signature), STANDARD.encode(signature));
+        let hex = hex::encode(signature);
+        let base64 = STANDARD.encode(signature);
         let text = self.template.fill(|field| match field {
             InHeader::Timestamp => timestamp.as_bytes(),
             InHeader::Hex => hex.as_bytes(),

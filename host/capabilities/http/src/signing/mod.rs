@@ -185,7 +185,9 @@ impl SigningRule {
         };
         for (name, mut value) in signed.map_err(failed)? {
             // Only another rule can have set this header, because `check` refuses it from a guest.
-            if let Some(earlier) = headers.get(&name).filter(|_| name == self.scheme.header()) {
+            if let Some(earlier) = headers.get(&name)
+                && name == self.scheme.header()
+            {
                 let list = [earlier.as_bytes(), b" ", value.as_bytes()].concat();
                 value =
                     HeaderValue::from_bytes(&list).map_err(|error| failed(error.to_string()))?;
@@ -255,7 +257,8 @@ impl SigningRules {
         (header, text): (&HeaderName, &str),
         url: &Url,
     ) -> Result<&SigningRule, HttpError> {
-        let (shown, table) = (placeholder::shown(name), placeholder::toml_key(name));
+        let shown = placeholder::shown(name);
+        let table = placeholder::toml_key(name);
         let origin = url.origin().ascii_serialization();
         let denied = |text| Err(HttpError::Denied(Denial::new(Denied::Signature, text)));
         let Some(rule) = self.0.iter().find(|rule| rule.name == name) else {
@@ -273,7 +276,8 @@ impl SigningRules {
                 "the signing rule {shown:?} does not apply to {origin}; {advice}"
             ));
         }
-        let (wanted, placeholder) = (rule.scheme.header(), placeholder::of(Kind::Signature, name));
+        let wanted = rule.scheme.header();
+        let placeholder = placeholder::of(Kind::Signature, name);
         if (header, text) != (wanted, placeholder.as_str()) {
             return denied(format!(
                 "a sink must request a signature by the rule {shown:?} with exactly the header \

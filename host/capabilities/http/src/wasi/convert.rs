@@ -44,7 +44,8 @@ pub(super) async fn request(
         let data = frame
             .into_data()
             .map_err(|_| invalid("a request cannot have trailers"))?;
-        let (wanted, allowed) = (body.len() + data.len(), client.request_bytes());
+        let wanted = body.len() + data.len();
+        let allowed = client.request_bytes();
         budget
             .usage()
             .check(Limit::HttpRequest, wanted as u64, allowed as u64)?;

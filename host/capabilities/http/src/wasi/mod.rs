@@ -152,7 +152,8 @@ impl Sender {
         timeout: Option<Duration>,
         open: OpenRequest,
     ) -> Result<http::Response<WasiBody>, HttpError> {
-        let (client, budget) = (&self.client, &self.budget);
+        let client = &self.client;
+        let budget = &self.budget;
         let request = convert::request(request, timeout, client, budget).await?;
         let caller = Caller {
             interposer: self.interposer.clone(),

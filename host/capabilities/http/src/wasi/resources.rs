@@ -58,7 +58,8 @@ pub(super) fn weigh(resource: &dyn Any) -> usize {
             Some(Scheme::Other(scheme)) => Some(scheme),
             _ => None,
         };
-        let (authority, path) = (request.authority.as_ref(), request.path_with_query.as_ref());
+        let authority = request.authority.as_ref();
+        let path = request.path_with_query.as_ref();
         let strings = [method, scheme, authority, path].into_iter().flatten();
         strings.map(String::capacity).sum::<usize>()
             + weigh_headers(&request.headers)

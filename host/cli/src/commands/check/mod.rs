@@ -43,8 +43,10 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
         skip_target: arguments.no_target,
     };
     let checked = arguments.sink.summarized().and_then(|(sink, summary)| {
-        for line in summary.iter().filter(|_| !arguments.json) {
-            output::tell(line);
+        if !arguments.json {
+            for line in summary.iter() {
+                output::tell(line);
+            }
         }
         print(&sink.component()?, sink.config, options, arguments.json)
     });
@@ -74,7 +76,7 @@ pub(super) fn print(
     if let Some(CheckpointStore::File(path)) = &config.checkpoint.store
         && let Some(folder) = path
             .parent()
-            .filter(|it| config.is_served() && !it.exists())
+            .filter(|folder| config.is_served() && !folder.exists())
     {
         let text =
             "does not exist, so the sink starts anew; if it has run before, restore this folder";

@@ -90,7 +90,8 @@ impl Printer {
     /// When there is an error among the findings.
     pub fn finish(self, findings: &[Finding], script: Option<String>) -> Result<(), Failure> {
         let count = |level| findings.iter().filter(|f| f.level == level).count();
-        let (errors, warnings) = (count(Level::Error), count(Level::Warning));
+        let errors = count(Level::Error);
+        let warnings = count(Level::Warning);
         let of_errors = counted(errors, "error", "errors");
         let sum = format!("{of_errors}, {}", counted(warnings, "warning", "warnings"));
         if self.is_json {

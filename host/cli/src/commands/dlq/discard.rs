@@ -28,7 +28,8 @@ pub struct Arguments {
 /// # Errors
 /// Returns an error if their store cannot be rewritten; nothing is deleted then.
 pub fn run(mut arguments: Arguments) -> Result<(), Failure> {
-    let (chosen, file) = (&mut arguments.chosen, arguments.file.file.as_deref());
+    let chosen = &mut arguments.chosen;
+    let file = arguments.file.file.as_deref();
     let named = chosen.take_sink(file.is_some() || arguments.sink.scope.names_sink())?;
     let intent = Intent::action("dlq discard", arguments.yes);
     let mut target = (arguments.sink).target(named.as_ref(), file, &mut chosen.filters, intent)?;

@@ -54,8 +54,10 @@ pub struct ShowArguments {
 /// # Errors
 /// When the file cannot be read.
 pub fn list(mut arguments: ListArguments) -> Result<(), Failure> {
-    let (named, file) = (arguments.component.as_ref(), arguments.file.file.as_deref());
-    let (filters, intent) = (&mut arguments.filters, Intent::query("dlq list"));
+    let named = arguments.component.as_ref();
+    let file = arguments.file.file.as_deref();
+    let filters = &mut arguments.filters;
+    let intent = Intent::query("dlq list");
     let mut target = arguments.sink.target(named, file, filters, intent)?;
     let chosen = block_on(select(&mut target, &filters.selection(&[])))?;
     print(&chosen, &arguments)
@@ -113,8 +115,10 @@ fn print(chosen: &[DeadLetterSummary], arguments: &ListArguments) -> Result<(), 
 /// # Errors
 /// When the file cannot be read, or has no such entry.
 pub fn show(mut arguments: ShowArguments) -> Result<(), Failure> {
-    let (named, file) = (arguments.component.as_ref(), arguments.file.file.as_deref());
-    let (filters, intent) = (&mut Filters::default(), Intent::query("dlq show"));
+    let named = arguments.component.as_ref();
+    let file = arguments.file.file.as_deref();
+    let filters = &mut Filters::default();
+    let intent = Intent::query("dlq show");
     let mut target = arguments.sink.target(named, file, filters, intent)?;
     target.require_recovery()?;
     block_on(async {

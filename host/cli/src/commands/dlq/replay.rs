@@ -34,7 +34,8 @@ pub struct Arguments {
 /// # Errors
 /// Returns an error if some could not be written; those are kept.
 pub fn run(mut arguments: Arguments) -> Result<(), Failure> {
-    let (chosen, dry_run) = (&mut arguments.chosen, arguments.dry_run);
+    let chosen = &mut arguments.chosen;
+    let dry_run = arguments.dry_run;
     let named = chosen.take_sink(arguments.sink.scope.names_sink())?;
     let intent = Intent::action("dlq replay", arguments.yes);
     let mut target = (arguments.sink).target(named.as_ref(), None, &mut chosen.filters, intent)?;

@@ -138,7 +138,7 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
 async fn stored(deployment: &Deployment) -> Result<String, Failure> {
     deployment.stored_checkpoint().await?.ok_or_else(|| {
         Failure::failed("nothing-committed", "there is no checkpoint yet")
-            .map_message(|it| it.advise_after(": ", "run the sink first"))
+            .map_message(|message| message.advise_after(": ", "run the sink first"))
     })
 }
 
@@ -249,7 +249,8 @@ async fn reset(deployment: &Deployment, is_sure: bool) -> Result<String, Failure
     let question =
         format!("discard the sink's progress? It restarts with a snapshot of every view. {about}");
     require(&question, is_sure, UNCHANGED)?;
-    let (sink_id, digest) = (&deployment.config.sink_id, &deployment.inspection.digest);
+    let sink_id = &deployment.config.sink_id;
+    let digest = &deployment.inspection.digest;
     let decide = |stored: Option<&str>, views| {
         let operator = checkpoint_ops::operator();
         Ok(steer::reset(stored, sink_id, digest, views, operator))

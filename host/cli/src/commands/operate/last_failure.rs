@@ -60,9 +60,9 @@ fn text(failure: &LastFailure, audience: &Audience) -> String {
     };
     let mut text = table(&rows);
     for (title, block) in [(title, &failure.response), ("trace", &failure.trace)] {
-        if let Some(block) = block.as_deref().filter(|it| !it.trim().is_empty()) {
+        if let Some(block) = block.as_deref().filter(|block| !block.trim().is_empty()) {
             text += &format!("\n{title}:\n");
-            text.extend(block.lines().map(|it| format!("  {}\n", one_line(it))));
+            text.extend(block.lines().map(|line| format!("  {}\n", one_line(line))));
         }
     }
     text

@@ -25,30 +25,34 @@ impl Locations {
         sink: &DeployedSink,
         standing: &Standing,
     ) -> Result<Self, Failure> {
-        let (state, config) = (deployment.state()?, &deployment.config);
-        let (ledger, stored) = (SinkLedger::locate(deployment)?, standing.stored.as_deref());
+        let state = deployment.state()?;
+        let config = &deployment.config;
+        let ledger = SinkLedger::locate(deployment)?;
+        let stored = standing.stored.as_deref();
         // The names of default files depend on the identity, which the first claim draws.
         let is_expected = deployment.spec().keeps_ledger() && stored.is_some();
         let has_ledger = state.ledger().is_some() && (is_expected || !ledger.is_missing_file());
         let file = state
             .dead_letter_file()
-            .filter(|it| stored.is_some() || it.exists());
-        let store = config
-            .checkpoint
-            .store
-            .as_ref()
-            .filter(|_| sink.uses_store());
+            .filter(|file| stored.is_some() || file.exists());
+        let store = if sink.uses_store() {
+            config.checkpoint.store.as_ref()
+        } else {
+            None
+        };
         let table = config.dead_letter_store.as_ref();
         Ok(Self {
-            identity: stored.and_then(Owner::of).map(|it| it.identity.to_string()),
+            identity: stored
+                .and_then(Owner::of)
+                .map(|owner| owner.identity.to_string()),
             checkpoint: store.map_or("in the target".into(), ToString::to_string),
             ledger: has_ledger.then(|| ledger.location()),
-            dead_letters: (file.map(|it| format!("file:{}", it.display())))
-                .or(table.map(|it| format!("postgres:{}", it.connection))),
+            dead_letters: (file.map(|file| format!("file:{}", file.display())))
+                .or(table.map(|table| format!("postgres:{}", table.connection))),
             other_files: state
                 .other_files()
                 .iter()
-                .map(|it| it.display().to_string())
+                .map(|file| file.display().to_string())
                 .collect(),
         })
     }
@@ -60,7 +64,10 @@ impl Locations {
             ("checkpoint", Some(&self.checkpoint)),
             ("ledger", self.ledger.as_ref()),
         ];
-        let others = self.other_files.iter().map(|it| ("other state", Some(it)));
+        let others = self
+            .other_files
+            .iter()
+            .map(|file| ("other state", Some(file)));
         let rows = rows.into_iter().chain(others);
         rows.filter_map(|(name, value)| Some((name, one_line(value?))))
     }

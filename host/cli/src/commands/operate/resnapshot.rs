@@ -40,7 +40,8 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
         [] => "all views".into(),
         views => mz_sink_message::names::quoted(views),
     };
-    let (sink, server) = (&arguments.sink, &arguments.server);
+    let sink = &arguments.sink;
+    let server = &arguments.server;
     let intent = Intent::action("resnapshot", arguments.yes);
     let mut target = if let Some(served) = sink.on_server(server)? {
         Target::remote(served, intent)

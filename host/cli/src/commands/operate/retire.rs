@@ -41,7 +41,8 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
     let intent = Intent::action("retire", arguments.yes);
     with_sink(&arguments.sink, intent, async |deployment: Deployment| {
         let session = deployment.session();
-        let (mut source, mut sink) = (deployment.source(), deployment.sink()?);
+        let mut source = deployment.source();
+        let mut sink = deployment.sink()?;
         let found = mz_sink_driver::belongings(&mut source, &mut sink, &session).await;
         let found = found.map_err(|error| checkpoint_ops::session_failure(&error))?;
         let Some(Belongings {
@@ -56,13 +57,20 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
         let doubt = (state
             .successor()
             .map(|id| format!("the sink {id} has written them since")))
-        .or_else(|| state.doubt_about_rows().filter(|_| !found.is_empty()))
+        .or_else(|| {
+            if found.is_empty() {
+                None
+            } else {
+                state.doubt_about_rows()
+            }
+        })
         .or_else(|| {
             let has_other_rows = state.verification()?.unrepaired == Some(Unrepaired::OtherRows);
             (has_other_rows && !found.is_empty())
                 .then(|| "the last comparison found rows that may belong to another writer".into())
-        })
-        .filter(|_| !(arguments.keep_data || arguments.delete_data));
+        });
+        let has_chosen = arguments.keep_data || arguments.delete_data;
+        let doubt = if has_chosen { None } else { doubt };
         if let Some(reason) = &doubt {
             // Once the checkpoint is gone, only this setting says that the target is the sink's own.
             let setting = if state.is_leased() {
@@ -203,7 +211,8 @@ fn move_letters(config: &Config) -> Result<(), Failure> {
 }
 
 async fn remove(deployment: &Deployment, keep_data: bool) -> Result<(), Failure> {
-    let (mut source, mut sink) = (deployment.source(), deployment.sink()?);
+    let mut source = deployment.source();
+    let mut sink = deployment.sink()?;
     let session = deployment.session();
     let retired = mz_sink_driver::retire(
         &mut source,

@@ -93,7 +93,8 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
 }
 
 fn show(arguments: &Arguments) -> Result<(), Failure> {
-    let (server, intent) = (&arguments.server, Intent::query("status"));
+    let server = &arguments.server;
+    let intent = Intent::query("status");
     let on_server = |sink: remote::ServedSink| {
         intent.announce(&sink.describe());
         on_server(&sink, arguments)
@@ -118,7 +119,9 @@ fn show(arguments: &Arguments) -> Result<(), Failure> {
         return last_failure::print(failure, arguments.json, &reader::audience());
     }
     let alive = LastRun::of(&config).filter(|run| run.process() == Process::Unknown);
-    if let Some(run) = alive.filter(|_| !arguments.rows) {
+    if !arguments.rows
+        && let Some(run) = alive
+    {
         // The files do not describe a sink that runs a previous version.
         if mz_sink_supervisor::published(&run).facts.is_change_refused
             && let Some(sink) = running()
@@ -148,7 +151,8 @@ async fn on_this_machine(
     config: Config,
     arguments: &Arguments,
 ) -> Result<(), Failure> {
-    let (sink_id, audience) = (&config.sink_id, reader::audience());
+    let sink_id = &config.sink_id;
+    let audience = reader::audience();
     let deployment = match Deployment::load(component, config.clone(), None).await {
         Ok(deployment) => deployment,
         Err(error) => {
@@ -252,10 +256,8 @@ async fn print_local_facts(
     let (worker, last_run) = process::observe(sink_id, &route.target, None, last_run).await;
     let mut facts = Sources::new(worker.as_ref(), last_run, arguments.max_lag);
     facts.unreadable = (error.code() != "unknown-sink").then(|| error.message().clone());
-    let (headline, details) = (
-        facts.headline(&reader::audience()),
-        local_details(sink_id, worker.as_ref(), error),
-    );
+    let headline = facts.headline(&reader::audience());
+    let details = local_details(sink_id, worker.as_ref(), error);
     print(&headline, route, details, &reader::audience(), arguments)?;
     Ok(headline)
 }
@@ -310,7 +312,8 @@ fn on_server(sink: &remote::ServedSink, arguments: &Arguments) -> Result<(), Fai
     }
     loop {
         let report = sink.report()?;
-        let (worker, stale) = (&report.status, &report.fields["stale"]);
+        let worker = &report.status;
+        let stale = &report.fields["stale"];
         let verified = report.last_verification(&audience);
         // A sink whose files are refused has a status, but its dead letters cannot be located.
         let letters = sink.dead_letters().map(|letters| letters.len());

@@ -45,9 +45,11 @@ pub fn run(arguments: &Arguments, action: &'static str) -> Result<(), Failure> {
     let sink = resolve_name(sink.as_deref(), config.as_deref()).or_else(|failure| {
         // A tenant's file has no sink id. `deploy` has named the sink after it.
         let file = config.as_deref().or(sink.as_deref().map(Path::new));
-        let stem = file
-            .filter(|_| place.address().is_some())
-            .and_then(Path::file_stem);
+        let stem = if place.address().is_some() {
+            file.and_then(Path::file_stem)
+        } else {
+            None
+        };
         stem.map(|stem| stem.to_string_lossy().into_owned())
             .ok_or(failure)
     })?;
@@ -105,7 +107,7 @@ async fn await_pause(place: &ProcessArguments, sink: &str) -> Result<(), Failure
         while let Ok(found) = place.find(sink).await
             && found
                 .iter()
-                .any(|(_, it)| WORKING.contains(&it.state.as_str()))
+                .any(|(_, state)| WORKING.contains(&state.state.as_str()))
         {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }

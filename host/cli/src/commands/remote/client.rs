@@ -172,7 +172,8 @@ pub fn refusal(problem: &Problem) -> Failure {
 /// Converts an error response, keeping its exit code and its typed remedy.
 #[allow(clippy::disallowed_methods, reason = "a `Problem` without parts")]
 fn failure(problem: &Problem, body: &Value) -> Failure {
-    let (code, detail) = (one_line(&problem.code), one_line(&problem.detail));
+    let code = one_line(&problem.code);
+    let detail = one_line(&problem.detail);
     let message = Message::deserialize(&body["parts"])
         .unwrap_or_else(|_| Message::from_server(&code, &detail));
     match body["exit_code"].as_u64() {

@@ -90,7 +90,7 @@ pub fn deploy(arguments: &Arguments) -> Result<(), Failure> {
     let sent = arguments.server.send(&sink, request);
     sent.map_err(|failure| match failure.code() {
         "unreachable" => failure
-            .map_message(|it| it.append(". The upload may have been applied"))
+            .map_message(|message| message.append(". The upload may have been applied"))
             .advise("see `sinks`"),
         _ => failure,
     })
@@ -168,7 +168,7 @@ impl Upload {
         if self.component.is_none()
             && let Some(file) = document
                 .get(&["component", "file"])
-                .and_then(|it| it.as_str())
+                .and_then(|file| file.as_str())
             && Builtin::resolve_in(directory, Path::new(file)).is_none()
         {
             let file = directory.join(file);

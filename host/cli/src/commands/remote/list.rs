@@ -64,8 +64,11 @@ fn notes(report: &WorkerReport, health: &Health, audience: &Audience) -> Vec<Str
             .standby_note()
             .map(|note| format!("standby: it {note}")),
     );
-    let reason =
-        Some(&health.reason).filter(|_| health.state != "running" || report.evidence.is_throttled);
+    let reason = if health.state != "running" || report.evidence.is_throttled {
+        Some(&health.reason)
+    } else {
+        None
+    };
     for problem in reason.into_iter().chain(&health.warnings) {
         notes.push(format!("{}: {}", problem.code, problem.summary));
         notes.extend(problem.details.iter().cloned());
@@ -175,14 +178,16 @@ mod tests {
     #[test]
     fn the_reason_for_a_retry_does_not_repeat_its_code() {
         let mut sink = Status::of(&Record::new("acme/a".parse().unwrap(), "i".into(), false));
-        (sink.state, sink.failures) = ("running".into(), 1);
+        sink.state = "running".into();
+        sink.failures = 1;
         sink.last_error = Some(mz_sink_admin::Failure {
             code: "sink-retryable".into(),
             text: "the server is busy".into(),
             ago_ms: 1,
         });
         let report = WorkerReport::try_from(serde_json::json!(sink)).unwrap();
-        let (evidence, audience) = (&report.evidence, Audience::default());
+        let evidence = &report.evidence;
+        let audience = Audience::default();
         let health = evidence.health(&evidence.verdict(), &audience);
         assert_eq!(
             notes(&report, &health, &audience)[0],
@@ -206,7 +211,8 @@ mod tests {
             sink.lag_ms = Some(millis);
             sink.history_left_ms = Some(millis as i64);
             let report = WorkerReport::try_from(serde_json::json!(sink)).unwrap();
-            let (evidence, audience) = (&report.evidence, Audience::default());
+            let evidence = &report.evidence;
+            let audience = Audience::default();
             let notes = notes(
                 &report,
                 &evidence.health(&evidence.verdict(), &audience),

@@ -64,7 +64,9 @@ impl ProcessArguments {
     /// For a command that has none of these options.
     pub fn from_environment() -> Self {
         Self {
-            url: std::env::var(URL_VARIABLE).ok().filter(|it| !it.is_empty()),
+            url: std::env::var(URL_VARIABLE)
+                .ok()
+                .filter(|value| !value.is_empty()),
             token_env: TOKEN_VARIABLE.into(),
             ca_file: std::env::var_os(CA_FILE_VARIABLE).map(PathBuf::from),
             socket: None,
@@ -78,7 +80,10 @@ impl ProcessArguments {
         let token_env = address.as_ref().map(|_| self.token_env.clone());
         let options = [
             ("--server", address),
-            ("--token-env", token_env.filter(|it| it != TOKEN_VARIABLE)),
+            (
+                "--token-env",
+                token_env.filter(|token_env| token_env != TOKEN_VARIABLE),
+            ),
             ("--ca-file", path(&self.ca_file)),
             ("--socket", path(&self.socket)),
         ];
@@ -92,8 +97,8 @@ impl ProcessArguments {
     }
 
     fn address(&self) -> Option<&str> {
-        let url = self.url.as_deref().filter(|it| !it.is_empty());
-        url.filter(|_| self.socket.is_none())
+        let url = self.url.as_deref().filter(|url| !url.is_empty());
+        if self.socket.is_none() { url } else { None }
     }
 
     /// Whether a server is given, by an option or by the environment. An empty variable gives none.
@@ -161,7 +166,8 @@ impl ProcessArguments {
 
     /// All sinks, each with its process, and the error of a local process that does not respond.
     async fn sinks(&self) -> Result<(Vec<(Process, WorkerReport)>, Option<Failure>), Failure> {
-        let (mut sinks, mut unresponsive) = (Vec::new(), None);
+        let mut sinks = Vec::new();
+        let mut unresponsive = None;
         for (process, response) in self.reports().await? {
             match response {
                 Ok(found) => sinks.extend(found.into_iter().map(|sink| (process.clone(), sink))),

@@ -106,7 +106,7 @@ impl ServedSink {
 
     /// Whether it has this id, and a process on this machine runs it.
     pub fn runs_here(&self, sink_id: &str) -> bool {
-        self.status().is_ok_and(|it| it.sink_id == sink_id) && super::is_running(sink_id)
+        self.status().is_ok_and(|status| status.sink_id == sink_id) && super::is_running(sink_id)
     }
 
     /// Fails before a confirmation prompt, instead of after it.

@@ -38,7 +38,8 @@ pub async fn tail(
 
 async fn print_batches(arguments: &Arguments) -> Result<(), Failure> {
     let mut batches = subscribe(arguments, arguments.key().await)?;
-    let (mut line, mut payload) = (Vec::new(), Vec::new());
+    let mut line = Vec::new();
+    let mut payload = Vec::new();
     while let Some(batch) = batches.try_next().await.map_err(failure)? {
         line.clear();
         payload.clear();
@@ -85,7 +86,7 @@ fn subscribe(arguments: &Arguments, key: Vec<String>) -> Result<Subscription, Fa
         live::is_query(text)
             || ["--", "/*"]
                 .iter()
-                .any(|it| text.trim_start().starts_with(it))
+                .any(|comment| text.trim_start().starts_with(comment))
     };
     let request = match arguments.of.as_slice() {
         [sql] if is_query(sql) => Subscribe::query(sql),

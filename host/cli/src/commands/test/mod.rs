@@ -126,7 +126,7 @@ fn once(arguments: &Arguments) -> Result<(), Failure> {
     candidate.map(build::install).transpose()?;
     let scenarios = scenarios(arguments, bench.scenarios())?;
     let name = bench.name();
-    let jobs = std::thread::available_parallelism().map_or(2, |it| 2 * it.get());
+    let jobs = std::thread::available_parallelism().map_or(2, |cores| 2 * cores.get());
     let options = Options {
         scenarios,
         only: arguments.only.clone(),

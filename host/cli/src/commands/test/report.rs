@@ -59,7 +59,8 @@ impl Shown {
     /// A line that counts the runs, if somebody can see it. Dropping the result ends it.
     pub(super) fn live(&self) -> JoinSet<()> {
         let mut task = JoinSet::new();
-        let (progress, is_json) = (self.progress.clone(), self.is_json);
+        let progress = self.progress.clone();
+        let is_json = self.is_json;
         task.spawn(async move {
             if is_json || !std::io::stderr().is_terminal() {
                 return;

@@ -154,7 +154,8 @@ fn the_identity_of_a_query_changes_with_its_text_and_with_the_history_behind_eac
     assert_ne!(both().shard("query SELECT 2"), stored);
 
     let mut swapped = both();
-    (swapped.items[0][2], swapped.items[1][2]) = ("green", "blue");
+    swapped.items[0][2] = "green";
+    swapped.items[1][2] = "blue";
     assert_ne!(swapped.shard(QUERY), stored);
 
     let mut replaced = Catalog::new(&["u1", "u8"]);

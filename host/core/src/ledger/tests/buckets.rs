@@ -12,7 +12,8 @@ fn other(name: &str) -> T {
 }
 
 fn sums(view: &View, envelope: Envelope, rows: &[Vec<Option<&str>>]) -> BucketSums {
-    let (layout, mut key) = (Layout::of(view, envelope), Vec::new());
+    let layout = Layout::of(view, envelope);
+    let mut key = Vec::new();
     let mut codec = RowCodec::new(view, &layout, 1);
     let mut buckets = BucketCodec::new(view, &layout, 1, BUCKETS);
     let mut sums = BucketSums::new(layout.salt(1), BUCKETS);
@@ -123,7 +124,8 @@ fn rows_that_differ_only_in_delimiters_have_different_digests() {
     ];
     let values: Vec<_> = texts.map(Some).into_iter().chain([None]).collect();
     for ty in [T::Text, other("name")] {
-        let (mut hasher, mut seen) = (RecordHasher::new(""), BTreeMap::new());
+        let mut hasher = RecordHasher::new("");
+        let mut seen = BTreeMap::new();
         for pair in values
             .iter()
             .flat_map(|a| values.iter().map(move |b| [a, b]))

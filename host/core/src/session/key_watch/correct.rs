@@ -45,7 +45,11 @@ impl KeyWatch {
         }
         let (needs_letter, needs_row) = match (state, self.mode) {
             (KeyState::Unique, _) => {
-                let puts = self.puts.as_mut().filter(|_| !is_snapshot);
+                let puts = if is_snapshot {
+                    None
+                } else {
+                    self.puts.as_mut()
+                };
                 // The server prints times with microsecond precision. If a key changes by less than
                 // a microsecond, the stream has an upsert and a delete with the same key text, in
                 // either order. That delete must not remove the row.
@@ -99,7 +103,8 @@ impl KeyWatch {
         if let Some(request) = self.lookup.get_mut(id) {
             // This key text has already changed at this timestamp, so several distinct server keys
             // print as the same text. A single change then does not show whether a row remains.
-            (request.remains, request.needs_before) = (is_duplicated, !is_duplicated);
+            request.remains = is_duplicated;
+            request.needs_before = !is_duplicated;
             return Output::Row(row, Role::Withheld);
         }
         // A key that is still duplicated has rows left. So does a key that became unique through a

@@ -143,7 +143,8 @@ impl Duplicates {
     /// Applies the transitions up to and including `time`, which must be below the frontier.
     pub(super) fn advance(&mut self, time: Timestamp) {
         if time != self.time {
-            (self.time, self.recovered) = (time, HashSet::new());
+            self.time = time;
+            self.recovered = HashSet::new();
             if self.duplicated.is_empty() {
                 self.duplicated.shrink_to_fit();
             }

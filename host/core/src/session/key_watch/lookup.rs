@@ -193,7 +193,8 @@ impl Lookup {
     /// Starts a pass, which reads the rows at `time` for the next group of up to `max_keys` keys.
     pub(super) fn start(&mut self, time: Timestamp, cx: &mut Context) {
         let end = self.pass.start.saturating_add(self.max_keys);
-        (self.time, self.pass.end) = (time, end.min(self.requests.len()));
+        self.time = time;
+        self.pass.end = end.min(self.requests.len());
         self.bytes = 0;
         let mut state = State::ScanningAfter;
         for request in &mut self.requests[self.pass.clone()] {
@@ -219,7 +220,8 @@ impl Lookup {
         let requests = self.requests[self.pass.clone()].iter();
         let requests = requests.filter(|request| request.needs_before || !is_before);
         let keys: Vec<_> = requests.map(|request| &request.key).collect();
-        let (relation, view) = (&self.relation, &self.view);
+        let relation = &self.relation;
+        let view = &self.view;
         let has_exact_key = view.key.iter().all(|at| is_exact(&view.columns[*at].ty));
         let sql = match self.filter {
             Filter::Keys => {
@@ -234,7 +236,8 @@ impl Lookup {
                     })
             }
             Filter::Range { index, count } => {
-                let (mut bitmap, width) = ([0; RANGE_BITMAP_BYTES], RANGE_BITMAP_BYTES / count);
+                let mut bitmap = [0; RANGE_BITMAP_BYTES];
+                let width = RANGE_BITMAP_BYTES / count;
                 bitmap[index * width..][..width].fill(u8::MAX);
                 statements::rows_by_bucket(relation, view, &bitmap, time)
             }
@@ -364,7 +367,9 @@ impl Lookup {
         if self.pass.start == self.requests.len() {
             (self.requests, self.positions) = Default::default();
             self.known = HashSet::new();
-            (self.pass, self.max_keys, self.filter) = (0..0, usize::MAX, Filter::Keys);
+            self.pass = 0..0;
+            self.max_keys = usize::MAX;
+            self.filter = Filter::Keys;
         }
         Some(found)
     }

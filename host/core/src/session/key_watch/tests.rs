@@ -113,7 +113,9 @@ impl Script {
         }
         self.letters += usize::from(row.get(CHANGE) == Some(b"key_violation"));
         let text = |at| str::from_utf8(row.get(at).unwrap_or(b"-")).unwrap();
-        let (change, key, value) = (text(CHANGE), text(DATA), text(DATA + 1));
+        let change = text(CHANGE);
+        let key = text(DATA);
+        let value = text(DATA + 1);
         let ordinal = match role {
             Role::Change => Some(self.next_ordinal),
             Role::Substitute(ordinal) => Some(ordinal),
@@ -199,10 +201,8 @@ fn puts(count: usize, value: &str) -> Vec<String> {
 #[test]
 fn a_reload_takes_one_scan_and_keeps_order_and_ordinals() {
     for mode in [WatchMode::Withhold, WatchMode::Replace] {
-        let (mut script, keys) = (
-            Script::new(mode, ColumnType::Int32),
-            numbers(MAX_LETTERS + 5),
-        );
+        let mut script = Script::new(mode, ColumnType::Int32);
+        let keys = numbers(MAX_LETTERS + 5);
         script.reload(&keys, "delete");
         let (letters, unlisted, withheld) = match mode {
             WatchMode::Withhold => (0, 0, keys.len()),
@@ -252,10 +252,8 @@ fn long_keys_do_not_exceed_the_size_of_a_statement() {
 
 #[test]
 fn rows_that_exceed_the_memory_or_the_result_limit_take_several_passes() {
-    let (mut script, keys) = (
-        Script::new(WatchMode::Replace, ColumnType::Int32),
-        numbers(20),
-    );
+    let mut script = Script::new(WatchMode::Replace, ColumnType::Int32);
+    let keys = numbers(20);
     script.reload(&keys, "delete");
     script.refuse_as_too_large().unwrap();
     let mut delivered = Vec::new();
@@ -269,10 +267,8 @@ fn rows_that_exceed_the_memory_or_the_result_limit_take_several_passes() {
 
 #[test]
 fn a_key_is_deleted_only_if_the_same_filter_finds_its_earlier_rows() {
-    let (mut script, keys) = (
-        Script::new(WatchMode::Replace, ColumnType::Int32),
-        numbers(1),
-    );
+    let mut script = Script::new(WatchMode::Replace, ColumnType::Int32);
+    let keys = numbers(1);
     script.reload(&keys, "key_violation");
     assert!(
         script
@@ -344,7 +340,8 @@ fn the_ledger_and_the_dead_letters_get_the_text_of_the_decoded_key() {
         ),
     ] {
         let mut script = Script::new(WatchMode::Withhold, ty);
-        let (keys, decoded) = ([printed.to_owned()], vec![Some(decoded.to_owned())]);
+        let keys = [printed.to_owned()];
+        let decoded = vec![Some(decoded.to_owned())];
         script.transitions(10, "1", &keys).unwrap();
         assert!(script.watch.duplicates().unwrap().0.iter().eq([&decoded]));
         script.transitions(11, "-1", &keys).unwrap();

@@ -188,10 +188,10 @@ impl Load {
 
     /// Returns the view and slice to read next; `None` during planning and after the last slice.
     fn current(&self) -> Option<(usize, Slice)> {
-        self.slices
-            .get(self.finished.len())
-            .copied()
-            .filter(|_| self.planning.is_none())
+        if self.planning.is_some() {
+            return None;
+        }
+        self.slices.get(self.finished.len()).copied()
     }
 
     /// Returns whether the sink's write must not start yet. The write waits until the slices are
@@ -258,7 +258,8 @@ impl Load {
     }
 
     pub(super) fn request(&mut self, row: u64, max_bytes: usize, cx: &mut Context) {
-        (self.cursor, self.requested_bytes) = (row, Some(max_bytes));
+        self.cursor = row;
+        self.requested_bytes = Some(max_bytes);
         if row < self.cache.start() {
             self.has_missed = true;
             self.end_slice(cx);
@@ -277,7 +278,9 @@ impl Load {
         // Stop caching if the snapshot is larger than estimated, because the sink does not drain
         // the cache during the counting pass.
         if self.is_counting && self.cache.bytes_from(0) > disk_margin {
-            (self.caches_count, self.open, self.furthest) = (false, None, 0);
+            self.caches_count = false;
+            self.open = None;
+            self.furthest = 0;
             self.cache.reset(0, cx);
         }
         let margin = disk_margin.min(memory as u64 / 2);
@@ -287,7 +290,8 @@ impl Load {
             cx,
         );
 
-        let (ahead, current) = (self.cache.bytes_from(self.cursor), self.current());
+        let ahead = self.cache.bytes_from(self.cursor);
+        let current = self.current();
         let is_enough = |max: &mut usize| ahead > margin.min(*max as u64) || current.is_none();
         if let Some(max_bytes) = self.requested_bytes.take_if(is_enough) {
             cx.push(Command::Rows(Ok(self.cache.get(self.cursor, max_bytes))));
@@ -310,7 +314,8 @@ impl Load {
                 return self.open_slice(cx);
             }
             let (relation, size) = &self.plan.relations[view];
-            let (bytes, scan_time) = (relation.slice_bytes(slice, *size), self.plan.scan_time);
+            let bytes = relation.slice_bytes(slice, *size);
+            let scan_time = self.plan.scan_time;
             self.state = State::Queued;
             self.reservation
                 .request(bytes, scan_time, self.has_started, None, cx);
@@ -327,7 +332,8 @@ impl Load {
         let Some((view, slice)) = self.current() else {
             return;
         };
-        (self.state, self.has_started) = (State::Reading, true);
+        self.state = State::Reading;
+        self.has_started = true;
         self.tally = self.finished.last().copied().unwrap_or_default();
         self.buckets.reset();
         let start = Start::SnapshotAt(self.plan.read_at);
@@ -418,7 +424,8 @@ impl Load {
         let may_reorder = self.finished.last().map_or(0, |tally| tally.position) >= self.furthest;
         match (class, self.current()) {
             (ResultTooLarge, Some((view, slice))) if may_reorder => {
-                let (at, parts) = (self.finished.len(), self.split(view, slice).ok_or(error)?);
+                let at = self.finished.len();
+                let parts = self.split(view, slice).ok_or(error)?;
                 self.slices.splice(at..=at, parts);
                 Ok(())
             }

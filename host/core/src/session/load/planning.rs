@@ -79,9 +79,14 @@ impl Load {
 
     /// Sends the request for the current planning step.
     pub(super) fn request_plan(&mut self, cx: &mut Context) {
-        let (index, plan) = (self.planned_view(), &self.plan);
-        let (view, (relation, size)) = (&plan.views[index], &plan.relations[index]);
-        let (Some(planning), Some(omitted)) = (&mut self.planning, &plan.omitted[index]) else {
+        let index = self.planned_view();
+        let plan = &self.plan;
+        let view = &plan.views[index];
+        let (relation, size) = &plan.relations[index];
+        let Some(planning) = &mut self.planning else {
+            return;
+        };
+        let Some(omitted) = &plan.omitted[index] else {
             return;
         };
         self.state = State::Reading;
@@ -100,7 +105,8 @@ impl Load {
                 // keys.
                 ledger.doubt(view, omitted);
                 server.buckets.fill_with(Default::default);
-                let (salt, buckets) = (&ledger.salt, ledger.buckets.len());
+                let salt = &ledger.salt;
+                let buckets = ledger.buckets.len();
                 statements::bucket_sums(&relation.sql, view, salt, buckets, plan.read_at)
             }
             Planning::Size(_) => statements::size(&relation.sql, Some(plan.read_at)),
@@ -177,7 +183,8 @@ impl Load {
     }
 
     fn select(&mut self, ledger: &BucketSums, server: &BucketSums, cx: &mut Context) {
-        let (view, mut rows) = (self.planned_view(), server.rows());
+        let view = self.planned_view();
+        let mut rows = server.rows();
         let (relation, size) = &mut self.plan.relations[view];
         let sized = |rows| Size {
             rows,
@@ -218,7 +225,8 @@ impl Load {
     }
 
     fn add_slices(&mut self) {
-        let (view, plan) = (self.planned_view(), self.snapshot_plan());
+        let view = self.planned_view();
+        let plan = self.snapshot_plan();
         let (relation, size) = &self.plan.relations[view];
         self.rows[view] = size.rows;
         self.parts.push(plan.parts);
@@ -226,7 +234,11 @@ impl Load {
             self.slices
                 .extend(ranges.slices().map(|slice| (view, slice)));
         } else if size.rows > 0 {
-            let slices = self.split(view, Slice::WHOLE).filter(|_| plan.slices > 1);
+            let slices = if plan.slices > 1 {
+                self.split(view, Slice::WHOLE)
+            } else {
+                None
+            };
             self.slices
                 .extend(slices.unwrap_or_else(|| vec![(view, Slice::WHOLE)]));
         }

@@ -20,13 +20,16 @@ impl Load {
     ) -> Result<u64, SourceError> {
         let mut rows = rows.into_iter().peekable();
         let is_expected = rows.peek().is_some() && self.connection.accepts_row();
-        if let Some(planning) = self.planning.as_mut().filter(|_| is_expected) {
+        if is_expected && let Some(planning) = self.planning.as_mut() {
             if rows.any(|row| planning.push(&row).is_none()) && planning.is_optional() {
                 self.fall_back("a response was malformed".into(), cx);
             }
             return Ok(0);
         }
-        let Some((index, _)) = self.current().filter(|_| is_expected) else {
+        if !is_expected {
+            return Ok(0);
+        }
+        let Some((index, _)) = self.current() else {
             return Ok(0);
         };
         let config = &self.config;
@@ -45,7 +48,8 @@ impl Load {
             .as_ref()
             .filter(|duplicates| !duplicates.0.is_empty());
         let tally = &mut self.tally;
-        let (before, mut violations) = (tally.position, None::<Chunk>);
+        let before = tally.position;
+        let mut violations = None::<Chunk>;
         for row in rows {
             let at = open.rows();
             let decoded = decoder.decode(&row, open);
@@ -108,7 +112,8 @@ impl Load {
         if let Some(rows) = violations {
             cx.push(key_violations(rows, &self.plan.views, None));
         }
-        let (expected, found) = (self.rows[index], tally.rows);
+        let expected = self.rows[index];
+        let found = tally.rows;
         if found > expected {
             return Err(broken(StreamError::WrongCount { expected, found }));
         }

@@ -118,7 +118,11 @@ impl Reader {
             return Readable::Held;
         };
         let found = &self.objects[view];
-        let by_driver = held_from.filter(|_| self.spec.holds(found, &self.config));
+        let by_driver = if self.spec.holds(found, &self.config) {
+            held_from
+        } else {
+            None
+        };
         let by_side = match self.phase {
             Phase::Streaming { as_of, .. } if self.side.is_holding() => {
                 self.rebuild.held.or(Some(as_of))

@@ -23,7 +23,8 @@ use crate::types::{Envelope, Op, Timestamp, View};
 impl Reader {
     /// Returns how the view's duplicated keys are handled, or `None` if its key is not watched.
     pub(super) fn watch_mode(&self, view: usize) -> Option<WatchMode> {
-        let (spec, config) = (&self.spec, &self.config);
+        let spec = &self.spec;
+        let config = &self.config;
         let is_watched = spec.relies_on_key(config, &config.views[view])
             && spec.watches_key(&self.objects[view], &self.views[view].key_names());
         // A sink that stops at a duplicated key does so before it gets the delete.
@@ -87,7 +88,8 @@ impl Reader {
         let mut chunk = Chunk::new(index as u32, view.columns.iter().map(|c| &c.ty));
         let key = codec.key_of_values(view, key).unwrap_or_default();
         if codec.push_row(&key, (time, 0, -1), &mut chunk).is_err() {
-            let (column, ty) = (view.key_names().join(", "), "key".into());
+            let column = view.key_names().join(", ");
+            let ty = "key".into();
             return Err(SessionError::Stream {
                 object: self.config.views[index].object.clone(),
                 error: DecodeError::BadValue { column, ty }.into(),

@@ -38,12 +38,18 @@ impl Reader {
         if !self.is_following() || self.closed().is_none() || committed >= self.config.end() {
             return;
         }
-        match self.rebuild.held.filter(|_| self.side.is_holding()) {
+        let held = if self.side.is_holding() {
+            self.rebuild.held
+        } else {
+            None
+        };
+        match held {
             Some(held) if held < committed || has_ledger_bug(LedgerBug::RebuiltTooEarly) => {
                 self.rebuild.attempts = (self.rebuild.attempts + 1).min(MAX_DOUBLINGS);
                 let wait = BACKOFF * (1 << (self.rebuild.attempts - 1));
                 self.rebuild.not_before = cx.now.saturating_add(wait);
-                (self.rebuild.held, self.rebuild.is_reading) = (None, true);
+                self.rebuild.held = None;
+                self.rebuild.is_reading = true;
                 cx.tell(Notice::RebuildingLedger);
                 for stream in &mut self.streams {
                     stream.disconnect(cx);

@@ -79,8 +79,11 @@ impl Lookups {
 /// Returns the notice for a configured `key` that Materialize has not proved, if it has proved another.
 fn other_key(found: &ResolvedObject, key: &[String]) -> Option<Notice> {
     let is_unproved = !key.is_empty() && !found.proves(key);
+    if !is_unproved {
+        return None;
+    }
     Some(Notice::OtherKeyProved {
-        proved: found.proved_key().filter(|_| is_unproved)?,
+        proved: found.proved_key()?,
         object: found.object.name(),
         key: key.to_vec(),
     })
@@ -359,7 +362,8 @@ impl Reader {
                     .map(|key| Notice::KeyInferred { object, key })
             } else {
                 let is_valid = seen.is_ok();
-                let (settings, key) = (&self.spec.settings, view.key.clone());
+                let settings = &self.spec.settings;
+                let key = view.key.clone();
                 if !is_valid || settings.key_check == KeyCheck::Trust || found.proves(&key) {
                     None
                 } else if self.spec.watches_key(found, &key) {
@@ -383,7 +387,11 @@ impl Reader {
             });
             // A watched key is explained only once it has duplicates, which it may never have.
             let is_unwatched = matches!(key, Some(Notice::KeyNotProved { .. }));
-            let other = other_key(found, &view.key).filter(|_| is_unwatched);
+            let other = if is_unwatched {
+                other_key(found, &view.key)
+            } else {
+                None
+            };
             for notice in held.into_iter().chain(key).chain(other).chain(text) {
                 self.lookups.report(notice, cx);
             }

@@ -134,7 +134,8 @@ impl Reader {
         if plan.sizes.compared.is_empty() {
             self.estimates.scan_time = cx.now.saturating_sub(plan.sizes.queried_at);
         }
-        let (mut plan, as_of) = (std::mem::take(plan), *as_of);
+        let mut plan = std::mem::take(plan);
+        let as_of = *as_of;
         if as_of.is_some() {
             self.start(&plan, as_of, cx);
         } else {

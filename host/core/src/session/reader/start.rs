@@ -33,7 +33,11 @@ impl Reader {
             // from its write frontier instead of the committed frontier.
             let frontiers = found.object.frontiers;
             let present = frontiers.map(|frontiers| frontiers.write);
-            let committed = from.filter(|_| !self.expired.contains(view)).or(present);
+            let committed = if self.expired.contains(view) {
+                present
+            } else {
+                from.or(present)
+            };
             self.report_margin(found, frontiers, committed, cx);
         }
         self.views = views;
@@ -42,7 +46,7 @@ impl Reader {
         let all = 0..self.streams.len();
         // The committed frontier of scheduled views is their next refresh, which lies in the future
         // and cannot be read yet.
-        let past = from.filter(|_| !self.is_scheduled());
+        let past = if self.is_scheduled() { None } else { from };
         let plan = Plan {
             from,
             read_at: past.and_then(|from| self.expired.early_time(from)),
@@ -226,10 +230,10 @@ impl Reader {
     pub(super) fn start(&mut self, plan: &Plan, read_at: Option<Timestamp>, cx: &mut Context) {
         // The committed frontier of scheduled views is their next refresh. Their current contents
         // get the timestamp just before that refresh, so that the frontier does not move back.
-        let earliest = plan
-            .from
-            .filter(|_| self.is_scheduled())
-            .map_or(0, resume_as_of);
+        let earliest = match plan.from {
+            Some(from) if self.is_scheduled() => resume_as_of(from),
+            _ => 0,
+        };
         let as_of = read_at.map(|time| time.max(earliest));
         let starts: Vec<_> = (0..self.streams.len())
             .map(|view| match (as_of, plan.from) {
@@ -242,7 +246,11 @@ impl Reader {
                 (Some(as_of), from) => Start::Resume(from.unwrap_or(as_of)),
             })
             .collect();
-        let snapshot_at = as_of.filter(|_| !plan.snapshots.is_empty());
+        let snapshot_at = if plan.snapshots.is_empty() {
+            None
+        } else {
+            as_of
+        };
         self.backlog
             .restart(&self.views, &starts, snapshot_at, self.config.end(), cx);
         if let Some(read_at) = read_at.filter(|time| *time < earliest) {
@@ -250,7 +258,9 @@ impl Reader {
                 self.backlog.held[*view].read_early(read_at, earliest);
             }
         }
-        if let Some((read_at, as_of)) = read_at.zip(as_of).filter(|_| plan.is_streamed) {
+        if plan.is_streamed
+            && let Some((read_at, as_of)) = read_at.zip(as_of)
+        {
             self.start_load(plan, read_at, as_of);
         }
         let sizes = (0..starts.len()).map(|view| plan.sizes.of(view).map(|size| size.bytes));
@@ -263,7 +273,11 @@ impl Reader {
             }
         }
         if let Some(&view) = loading.front() {
-            let as_of = read_at.filter(|_| !planted::is(Planted::SnapshotsApart));
+            let as_of = if planted::is(Planted::SnapshotsApart) {
+                None
+            } else {
+                read_at
+            };
             let start = as_of.map_or(Start::Snapshot, Start::SnapshotAt);
             self.subscribe(view, start, cx);
         }
@@ -300,7 +314,8 @@ impl Reader {
         self.streams[view].scan = Some(scan);
         let watch = start.as_of().zip(self.watch_mode(view));
         let watch = watch.map(|(as_of, mode)| {
-            let (connection, memory) = (self.watch_connection(view), self.config.memory_bytes);
+            let connection = self.watch_connection(view);
+            let memory = self.config.memory_bytes;
             let view = &self.views[view];
             let mut watch = KeyWatch::start(object, view, mode, as_of, connection, memory, cx);
             watch.keeps_withheld_rows = !self.spec.stores_rows();
@@ -312,7 +327,8 @@ impl Reader {
             Snapshot::ForSink
         };
         let stream = &mut self.streams[view];
-        (stream.watch, stream.duplicates) = (watch, None);
+        stream.watch = watch;
+        stream.duplicates = None;
         match &mut stream.watch {
             Some(watch) if start.is_snapshot() => watch.defer(snapshot),
             _ => self.open_piece(view, cx),
@@ -361,7 +377,10 @@ impl Reader {
             && self.context.watches_names
             && self.objects.iter().all(ResolvedObject::follows_clock);
         self.begin_again(cx);
-        let Some(committed) = committed.filter(|_| can_reuse) else {
+        if !can_reuse {
+            return;
+        }
+        let Some(committed) = committed else {
             return;
         };
         self.phase = Phase::Resolving(Resolving::Reconnecting);

@@ -128,7 +128,8 @@ impl Reader {
         event: SourceEvent,
         cx: &mut Context,
     ) -> Result<Outcome, SourceError> {
-        let (stream, cluster) = (&mut self.streams[view], self.config.cluster.as_deref());
+        let stream = &mut self.streams[view];
+        let cluster = self.config.cluster.as_deref();
         if connection != view {
             if let Some(watch) = &mut stream.watch {
                 watch.handle(connection, event, cluster, cx)?;

@@ -510,7 +510,8 @@ impl Script {
             vec![row(&["FOR", catalog.retention])]
         } else if sql.contains("mz_indexes") {
             let index = catalog.index.map(Into::into);
-            let (id, environment) = (Some(catalog.id.into()), catalog.environment.map(Into::into));
+            let id = Some(catalog.id.into());
+            let environment = catalog.environment.map(Into::into);
             vec![vec![index, Some("quickstart".into()), id, environment]]
         } else if sql == crate::statements::ENVIRONMENT {
             vec![vec![catalog.environment.map(Into::into)]]

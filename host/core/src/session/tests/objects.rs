@@ -32,7 +32,8 @@ fn a_reconnect_accepts_a_replacement_and_stops_at_a_swap() {
 #[test]
 fn a_swap_under_a_running_stream_is_detected_at_the_next_poll() {
     let mut script = Script::resumed(config(), 100);
-    (script.catalog.id, script.catalog.shard) = ("u9", "s9");
+    script.catalog.id = "u9";
+    script.catalog.shard = "s9";
     script.now = script.session.poll_timeout().unwrap();
     assert_eq!(script.on(Event::Timeout), ["disconnect", "connect"]);
     script.on(connected(Ok(())));
@@ -42,7 +43,8 @@ fn a_swap_under_a_running_stream_is_detected_at_the_next_poll() {
 #[test]
 fn a_running_stream_switches_to_another_object_if_allowed() {
     let mut script = Script::resumed(refollows(Guarantee::Convergent), 100);
-    (script.catalog.id, script.catalog.shard) = ("u9", "s9");
+    script.catalog.id = "u9";
+    script.catalog.shard = "s9";
     let dropped = server_error("42704", "relation 'materialize.public.t' was dropped");
     let commands = script.on(fetched(Err(dropped)));
     assert_eq!(commands, ["disconnect", "retry after object-dropped"]);
@@ -58,7 +60,8 @@ fn a_running_stream_switches_to_another_object_if_allowed() {
 /// new snapshot. Returns the commands that the session issues after storing the new generation.
 fn replaced(guarantee: Guarantee, time: Result<&'static str, ServerError>) -> Vec<String> {
     let mut script = Script::resumed(refollows(guarantee), 100);
-    (script.catalog.id, script.catalog.shard) = ("u9", "s9");
+    script.catalog.id = "u9";
+    script.catalog.shard = "s9";
     script.catalog.time = time;
     let dropped = server_error("42704", "relation 'materialize.public.t' was dropped");
     script.on(fetched(Err(dropped)));
@@ -81,7 +84,8 @@ fn events_of_another_snapshot_have_a_later_time_than_the_last_commit() {
 #[test]
 fn without_a_ledger_a_repeated_snapshot_of_events_is_later_than_any_interrupted_one() {
     let mut script = Script::new(refollows(Guarantee::AtLeastOnce));
-    (script.catalog.id, script.catalog.shard) = ("u9", "s9");
+    script.catalog.id = "u9";
+    script.catalog.shard = "s9";
     script.catalog.time = Ok("200");
     script.source();
     // Another worker may be sending a snapshot of the previous object at time 200.
@@ -99,7 +103,8 @@ fn without_a_ledger_a_repeated_snapshot_of_events_is_later_than_any_interrupted_
 #[test]
 fn events_of_a_snapshot_have_a_later_time_than_those_of_an_earlier_worker() {
     let mut script = Script::new(refollows(Guarantee::AtLeastOnce));
-    (script.catalog.id, script.catalog.shard) = ("u9", "s9");
+    script.catalog.id = "u9";
+    script.catalog.shard = "s9";
     script.source();
     // The earlier worker committed nothing, but may have sent events of the previous object.
     script.on(Event::SinkOpened(Ok(text(&checkpoint(1, None)))));

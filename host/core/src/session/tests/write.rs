@@ -42,10 +42,8 @@ fn an_unknown_write_that_landed_is_found_by_reading_back() {
 #[test]
 fn an_unknown_write_that_did_not_land_is_sent_again_with_a_new_text() {
     let mut script = writing();
-    let (first, expected) = (
-        script.next(),
-        script.write.as_ref().unwrap().expected.clone(),
-    );
+    let first = script.next();
+    let expected = script.write.as_ref().unwrap().expected.clone();
     script.on(Event::Written(Err(SinkError::Unknown(failure("timeout")))));
     let commands = script.on(Event::CheckpointRead(Ok(expected.clone())));
     assert_eq!(commands, ["retry after sink-unknown"]);

@@ -76,7 +76,11 @@ impl Writer {
         self.generation = found.as_ref().map_or(inherited, |found| found.generation);
         let annotations = found.as_ref().map(Checkpoint::annotations);
         self.annotations = annotations.unwrap_or_default();
-        let earlier = found.as_ref().filter(|_| self.spec.sends_events());
+        let earlier = if self.spec.sends_events() {
+            found.as_ref()
+        } else {
+            None
+        };
         self.annotations.record_removed(earlier, &self.identities);
         let recorded = self.annotations.binding.and_then(|binding| binding.release);
         let release = self.origin.release.or(recorded);
@@ -231,7 +235,8 @@ impl Writer {
     ) -> Result<(), SessionError> {
         self.attempt += 1;
         in_flight.unknown = None;
-        let (schema, identities) = (&self.spec.settings.schema, &in_flight.next.views);
+        let schema = &self.spec.settings.schema;
+        let identities = &in_flight.next.views;
         self.annotations = self.annotations.next(&schema.settings, identities);
         if schema.binds_templates(&self.config) {
             let advances = Some(in_flight.info.upper) > self.committed;

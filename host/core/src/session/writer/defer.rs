@@ -72,7 +72,8 @@ impl Writer {
         else {
             return None;
         };
-        let (info, deferral) = (&in_flight.info, in_flight.deferral?);
+        let info = &in_flight.info;
+        let deferral = in_flight.deferral?;
         let limit = self.config.max_commit_bytes.min(GROWTH_BYTES);
         let room = limit.saturating_sub(info.bytes as usize);
         let can_grow = self.spec.sends_events()
@@ -102,7 +103,8 @@ impl Writer {
             ..
         } = std::mem::replace(&mut self.state, State::Stopped)
         else {
-            let (event, state) = ("an extension", "no write is deferred");
+            let event = "an extension";
+            let state = "no write is deferred";
             return Err(SessionError::Unexpected { event, state });
         };
         for segment in &taken.segments {

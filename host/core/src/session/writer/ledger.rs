@@ -201,8 +201,11 @@ impl Writer {
             .map(|view| self.identities[*view as usize].clone())
             .collect();
         let settings = &self.spec.settings.schema.settings;
+        if views.is_empty() {
+            return None;
+        }
         Some(Load {
-            id: (self.annotations.load.clone()).filter(|_| !views.is_empty())?,
+            id: self.annotations.load.clone()?,
             digest: self.annotations.digest_of_load(settings, &views),
             writer: Some(settings.digest_of_writer(&self.config.component_digest)),
             settings: Some(settings.digest_of_writer("")),

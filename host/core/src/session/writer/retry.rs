@@ -43,7 +43,9 @@ impl Writer {
         ) {
             return Outcome::Failed(error);
         }
-        if let Some(error) = error.as_used_up_quota().filter(|_| self.is_once) {
+        if self.is_once
+            && let Some(error) = error.as_used_up_quota()
+        {
             return Outcome::Failed(error);
         }
         let jitter = self.entropy.unit();

@@ -74,7 +74,8 @@ impl Writer {
         // Keep the previous ledger tag. The skipped batch then stays unconfirmed in the ledger,
         // which treats the state of its keys as unknown.
         in_flight.tag.clone_from(&self.ledger.stored_tag);
-        (in_flight.plan, in_flight.prepared) = (None, None);
+        in_flight.plan = None;
+        in_flight.prepared = None;
         self.send_again(in_flight, cx)
     }
 }

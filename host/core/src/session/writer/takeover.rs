@@ -75,10 +75,10 @@ impl Writer {
             return false;
         };
         let is_rewind = in_flight.next.frontier != read.frontier;
-        let Some(frontier) = found
-            .frontier
-            .filter(|_| found.follows(&read) && !is_rewind)
-        else {
+        if !found.follows(&read) || is_rewind {
+            return false;
+        }
+        let Some(frontier) = found.frontier else {
             return false;
         };
         self.expected = stored.map(str::to_owned);

@@ -55,7 +55,8 @@ impl SinkState for State {
     }
 
     fn identify<'a>(&'a self, _: Opening<'a>) -> IdentifyFuture<'a> {
-        let (identity, address) = (Hex([1; 16]), Hex([2; 8]));
+        let identity = Hex([1; 16]);
+        let address = Hex([2; 8]);
         let owner = Owner { identity, address };
         Box::pin(std::future::ready(Ok(Identity {
             stamp: Stamp {
@@ -154,10 +155,8 @@ impl Deployment {
 
     /// Returns the view's rows, by the ids that they have in the service.
     pub fn view(&self) -> Rows {
-        let (rows, service) = (
-            self.history.lock().unwrap().rows_at(u64::MAX),
-            self.service(),
-        );
+        let rows = self.history.lock().unwrap().rows_at(u64::MAX);
+        let service = self.service();
         rows.into_iter()
             .map(|(id, value)| (service.record_of(id), value))
             .collect()
@@ -175,7 +174,8 @@ impl Deployment {
 
     /// Removes what release 0.1.7 does not store in the ledger.
     pub async fn downgrade_ledger(&self) {
-        let (mut stored, mut manifest) = (self.ledger.manifest().unwrap(), self.manifest());
+        let mut stored = self.ledger.manifest().unwrap();
+        let mut manifest = self.manifest();
         manifest
             .load
             .iter_mut()
@@ -224,9 +224,12 @@ impl Deployment {
         stop: Stop,
     ) -> (Checkpointed<Model, Model>, SessionConfig, SinkSpec) {
         let mut service = self.service();
-        (service.requests_left, service.stop, service.is_stopped) = (requests, stop, false);
+        service.requests_left = requests;
+        service.stop = stop;
+        service.is_stopped = false;
         self.commit([]);
-        let (model, mode) = (self.model.clone(), self.model.mode);
+        let model = self.model.clone();
+        let mode = self.model.mode;
         let keywords = r#"{ "mz:embeddings": "transforms" }"#;
         let mut schema = SchemaPolicy::declared(Default::default(), keywords, &self.settings);
         let (mut sink, guarantee) = match mode {
@@ -281,7 +284,8 @@ impl Deployment {
             )
         };
         let spec = SinkSpec::resolve(settings, guarantee, Vec::new());
-        let (ledger, views) = (self.ledger.clone(), self.views.clone());
+        let ledger = self.ledger.clone();
+        let views = self.views.clone();
         sink.state = Some(Arc::new(State {
             spec: spec.clone(),
             ledger,
@@ -336,10 +340,8 @@ impl Deployment {
         let (sink, mut session, spec) = self.start(requests, stop);
         session.take_over_after = take_over_after;
         let sources = (0..spec.peak_connections(&session)).map(|_| Connection::new(&self.history));
-        let (mut ledger, letters) = (
-            LedgerOptions::new(self.ledger.clone()),
-            self.letters.clone(),
-        );
+        let mut ledger = LedgerOptions::new(self.ledger.clone());
+        let letters = self.letters.clone();
         ledger.dead_letters =
             Box::new(move || Ok(Letters::parse(&letters.0.lock().unwrap()).unwrap().entries));
         let services = Services {
@@ -376,14 +378,13 @@ impl Deployment {
 
     /// Like [`Self::replay`], for the rows that the service lacks.
     pub async fn repair(&self, requests: u64, stop: Stop) -> bool {
-        let (view, rows) = (
-            self.views.lock().unwrap()[0].clone(),
-            self.service().rows.clone(),
-        );
+        let view = self.views.lock().unwrap()[0].clone();
+        let rows = self.service().rows.clone();
         let missing = self.view().into_keys().filter(|id| !rows.contains_key(id));
         let wrong =
             missing.map(|id| wrong_row("s", &view, [("id".into(), Some(id.to_string()))].into()));
-        let (wrong, letters) = (wrong.flatten().collect(), self.letters.clone());
+        let wrong = wrong.flatten().collect();
+        let letters = self.letters.clone();
         self.rewrite(wrong, Some(letters), requests, stop).await
     }
 
@@ -395,7 +396,8 @@ impl Deployment {
         stop: Stop,
     ) -> bool {
         let (mut sink, config, _) = self.start(requests, stop);
-        let (mut source, mut delivered) = (Connection::new(&self.history), Vec::new());
+        let mut source = Connection::new(&self.history);
+        let mut delivered = Vec::new();
         let hooks = RepairHooks {
             dead_letters,
             delivered: Some(&mut delivered),

@@ -41,7 +41,8 @@ impl Workload {
     }
 
     fn transaction(&mut self, deletes_first: bool) -> Vec<Change> {
-        let (mut untouched, mut changes) = (Vec::from_iter(self.rows.clone()), Vec::new());
+        let mut untouched = Vec::from_iter(self.rows.clone());
+        let mut changes = Vec::new();
         for _ in 0..=self.dice.below(12) {
             self.serial += 1;
             // A new key can sort before or after the key that it replaces.
@@ -89,7 +90,8 @@ struct Observed {
 /// Runs a worker, and then deletes the leftovers that it reports. Only those may stop it, by keeping a
 /// unique value.
 async fn run(sink: &Deployment, requests: u64, stop: Stop) -> bool {
-    let (result, view) = (sink.try_run(requests, stop).await, sink.view());
+    let result = sink.try_run(requests, stop).await;
+    let view = sink.view();
     let mut has_deleted = false;
     for letter in sink.letters() {
         let mut service = sink.service();
@@ -111,7 +113,8 @@ async fn deliver(
     mut stops: Option<Dice>,
     changes_meanwhile: bool,
 ) -> (Observed, Rows) {
-    let (sink, mut workload) = (Deployment::new(mode), Workload::new(seed));
+    let sink = Deployment::new(mode);
+    let mut workload = Workload::new(seed);
     sink.service().rejects.push("bad");
     sink.service().has_unique_values = seed.is_multiple_of(2) && mode != EVENTS;
     sink.service().folds_keys = seed % 4 < 2 && mode != EVENTS;
@@ -135,7 +138,9 @@ async fn deliver(
         }
         while !run(&sink, PLENTY, Stop::Quota).await {}
     }
-    let (view, letters, service) = (sink.view(), sink.letters(), sink.service());
+    let view = sink.view();
+    let letters = sink.letters();
+    let service = sink.service();
     let mut events = service.received.clone();
     events.retain(|_| mode == EVENTS);
     events.sort_by_key(|event| event.change.0);
@@ -218,7 +223,8 @@ async fn a_put_that_overtakes_the_update_that_frees_its_value_is_sent_again() {
                 }
                 let mut expected = sink.view();
                 expected.remove(&21);
-                let (rows, letters) = (sink.service().rows.clone(), sink.letters());
+                let rows = sink.service().rows.clone();
+                let letters = sink.letters();
                 assert_eq!(rows, expected, "{case}");
                 assert!(!letters.is_empty(), "{case}");
                 assert!(

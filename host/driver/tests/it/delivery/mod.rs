@@ -204,7 +204,8 @@ async fn a_load_starts_again_if_its_settings_or_a_leased_component_change() {
             if is_from_0_1_7 {
                 sink.downgrade_ledger().await;
             }
-            (sink.component, sink.settings) = (component, settings);
+            sink.component = component;
+            sink.settings = settings;
             sink.catch_up().await;
             let received = sink.service().received.len();
             assert_eq!(received, if restarts { 125 } else { 100 }, "{mode:?}");
@@ -233,12 +234,8 @@ async fn rows_that_change_or_wait_leave_the_others_their_turn() {
                 let mut has_caught_up = false;
                 for night in 1..=4 {
                     has_caught_up = sink.run(60, Stop::Quota).await;
-                    sink.commit(
-                        (0..200)
-                            .step_by(2)
-                            .filter(|_| changes)
-                            .map(|id| (id, Some(value(night)))),
-                    );
+                    let changed = if changes { 200 } else { 0 };
+                    sink.commit((0..changed).step_by(2).map(|id| (id, Some(value(night)))));
                 }
                 assert_eq!(has_caught_up, !changes, "{case}");
                 let arrived = sink.service().rows.len() + if waits { 100 } else { 0 };

@@ -57,7 +57,8 @@ async fn a_chain_of_conflicts_takes_one_more_round() {
             sink.commit((0..50).map(|id| put(id, &format!("rank {}", id + 1))));
             let before = sink.service().traffic.requests;
             sink.catch_up().await;
-            let (view, service) = (sink.view(), sink.service());
+            let view = sink.view();
+            let service = sink.service();
             assert_eq!(service.rows, view, "{mode:?}, {on_duplicate:?}");
             assert!(service.traffic.requests - before <= 200, "{on_duplicate:?}");
             assert!(sink.letters().is_empty());

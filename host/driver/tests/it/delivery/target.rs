@@ -142,7 +142,9 @@ impl Service {
 
     /// Lets the worker commit just before a claim, if one is still to be lost.
     fn race(&mut self) {
-        if let Some(stored) = self.checkpoint.as_mut().filter(|_| self.lost_claims > 0) {
+        if let Some(stored) = self.checkpoint.as_mut()
+            && self.lost_claims > 0
+        {
             self.lost_claims -= 1;
             *stored = stored.replacen(r#""nonce":""#, r#""nonce":"0"#, 1);
         }
@@ -205,11 +207,11 @@ impl Sink for Model {
     }
 
     async fn checkpoint(&mut self) -> Result<Option<String>, SinkError> {
-        Ok(self
-            .service()
-            .checkpoint
-            .clone()
-            .filter(|_| !self.has_store()))
+        Ok(if self.has_store() {
+            None
+        } else {
+            self.service().checkpoint.clone()
+        })
     }
 
     async fn write(

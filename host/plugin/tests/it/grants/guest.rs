@@ -73,7 +73,8 @@ const WRITE: &str = r#"
 /// The guest with these requests.
 pub fn sender(requests: &[Asked]) -> Vec<u8> {
     let end = START + requests.len() * REQUEST;
-    let (mut records, mut texts) = (Vec::new(), Vec::new());
+    let mut records = Vec::new();
+    let mut texts = Vec::new();
     let word = |number: usize| (number as u32).to_le_bytes();
     for request in requests {
         let mut put = |bytes: &[u8]| {

@@ -23,7 +23,8 @@ type RowKey = (String, String);
 
 /// Returns `None` if the entry has no key, or predates `key_columns`.
 fn row_key(entry: &Entry) -> Option<RowKey> {
-    let (line, text) = (serde_json::from_str::<Value>(&entry.line), &entry.text);
+    let line = serde_json::from_str::<Value>(&entry.line);
+    let text = &entry.text;
     let columns = line.as_ref().ok()?["key_columns"].as_array()?.iter();
     let values: Option<Vec<_>> = columns
         .map(|column| text.as_ref()?.get(column.as_str()?))
@@ -74,7 +75,10 @@ impl Rows {
     fn begin(&mut self, views: &[String], info: &BatchInfo) {
         self.snapshots.clear();
         for view in &info.snapshot_of {
-            let (Some(view), Some(committed)) = (views.get(*view as usize), info.committed) else {
+            let Some(view) = views.get(*view as usize) else {
+                continue;
+            };
+            let Some(committed) = info.committed else {
                 continue;
             };
             self.snapshots.insert(view.clone(), committed);
@@ -149,7 +153,8 @@ impl OpenKeys {
             write(&config, &deliveries);
         }
         let mut rows = self.rows();
-        (rows.epoch, rows.rejected) = (Some(epoch), [].into());
+        rows.epoch = Some(epoch);
+        rows.rejected = [].into();
         rows.deliveries = deliveries.clone();
         rows.deliveries.retain(|key, _| !is_of_view(key));
         // The dead letter of a duplicated key is removed once the key is unique again.
@@ -189,7 +194,8 @@ impl OpenLetters for OpenKeys {
     }
 
     fn close(&self, view: &View, chunk: &Chunk, row: usize, time: Timestamp) {
-        let (mut rows, row) = (self.rows(), (view.name.clone(), key_text(view, chunk, row)));
+        let mut rows = self.rows();
+        let row = (view.name.clone(), key_text(view, chunk, row));
         if (rows.rejected.get(&row)).is_some_and(|(_, rejected)| time > *rejected)
             && !view.key.is_empty()
             && let Some((key, _)) = rows.rejected.remove(&row)

@@ -62,7 +62,8 @@ impl Facts {
     /// another sink's ledger. Does not rely on a local record, because a sink with its ledger in
     /// PostgreSQL can move between machines.
     pub(super) fn ledger(&self, owner: Owner, is_known: bool) -> (Partitions, bool) {
-        let (stamp, tag) = (self.stamp(owner), self.tag());
+        let stamp = self.stamp(owner);
+        let tag = self.tag();
         let related = self.ledgers.iter().filter_map(|(partition, ledger)| {
             let other = ledger
                 .stamp
@@ -97,7 +98,11 @@ impl Facts {
             )
         });
         // Under `serve`, the ledger cannot be another sink's, because each sink has its own store.
-        let shared = first.filter(|_| own == Partition::FIRST && !self.sink.is_served);
+        let shared = if own == Partition::FIRST && !self.sink.is_served {
+            first
+        } else {
+            None
+        };
         let is_foreign = shared.is_some_and(|ledger| match &ledger.stamp {
             // A known sink that has lost its checkpoint still owns its ledger. The session then
             // reports the lost checkpoint, not a foreign ledger.
@@ -124,7 +129,11 @@ impl Facts {
             return Partitions::default();
         };
         let binding = self.claimed().and_then(|claimed| claimed.binding);
-        let recorded = store.partition_of(record).filter(|_| record.owner == known);
+        let recorded = if record.owner == known {
+            store.partition_of(record)
+        } else {
+            None
+        };
         let current = match known.zip(binding) {
             // Take the partition from the local record rather than from the checkpoint. Only the
             // record shows that the dead-letter file has not been copied yet.

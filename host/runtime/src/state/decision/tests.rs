@@ -130,13 +130,15 @@ fn other_key(facts: &mut Facts) {
 }
 
 fn other_target(facts: &mut Facts) {
-    (facts.sink.address, facts.sink.target) = (Hex(OTHER), Hex(OTHER));
+    facts.sink.address = Hex(OTHER);
+    facts.sink.target = Hex(OTHER);
     facts.sink.relative_address = Some(Hex(OTHER));
 }
 
 /// Puts the checkpoint into the same database as the ledger and the dead letters.
 fn one_database(facts: &mut Facts) {
-    (facts.sink.relative_address, facts.sink.has_store) = (Some(same_database()), true);
+    facts.sink.relative_address = Some(same_database());
+    facts.sink.has_store = true;
     claim(facts);
 }
 
@@ -202,11 +204,13 @@ fn edited_query(facts: &mut Facts) {
 }
 
 fn served(facts: &mut Facts) {
-    (facts.sink.is_served, facts.sink.has_store) = (true, true);
+    facts.sink.is_served = true;
+    facts.sink.has_store = true;
 }
 
 fn without_stores(facts: &mut Facts) {
-    (facts.ledgers, facts.named_dead_letters) = (Vec::new(), None);
+    facts.ledgers = Vec::new();
+    facts.named_dead_letters = None;
 }
 
 fn only_dead_letters(facts: &mut Facts) {
@@ -227,7 +231,8 @@ fn events(facts: &mut Facts) {
 }
 
 fn edited_receiver(facts: &mut Facts) {
-    (facts.sink.receiver, facts.sink.target) = (Some(Hex(OTHER)), Hex(OTHER));
+    facts.sink.receiver = Some(Hex(OTHER));
+    facts.sink.target = Hex(OTHER);
 }
 
 fn by_flag(facts: &mut Facts) {
@@ -274,15 +279,19 @@ fn other_view(facts: &mut Facts) {
 /// Removes the facts that release 8e1675f does not record.
 fn legacy(facts: &mut Facts) {
     for record in &mut facts.records {
-        (record.address, record.location, record.server) = (None, None, None);
-        (record.environment, record.credentials) = (None, None);
+        record.address = None;
+        record.location = None;
+        record.server = None;
+        record.environment = None;
+        record.credentials = None;
     }
     for stamp in facts
         .ledgers
         .iter_mut()
         .flat_map(|(_, ledger)| &mut ledger.stamp)
     {
-        (stamp.environment, stamp.component) = (None, None);
+        stamp.environment = None;
+        stamp.component = None;
     }
     facts.named_dead_letters.as_mut().unwrap().stamp = None;
     if let Stored::Found(claimed) = &mut facts.checkpoint {
@@ -295,7 +304,8 @@ fn older_worker(facts: &mut Facts) {
 }
 
 fn unread(facts: &mut Facts) {
-    (facts.checkpoint, facts.origin) = (Stored::Unread, Origin::default());
+    facts.checkpoint = Stored::Unread;
+    facts.origin = Origin::default();
 }
 
 /// Summarises a decision as its verdict, the partitions of the ledger and the dead letters, and any
@@ -306,7 +316,8 @@ fn outcome(decision: &Decision) -> String {
         (true, None) => "own",
         (_, Some(_)) => "copied",
     };
-    let (ledger, letters) = (store(decision.ledger), store(decision.dead_letters));
+    let ledger = store(decision.ledger);
+    let letters = store(decision.dead_letters);
     let mut words = vec![format!("{:?} {ledger} {letters}", decision.verdict)];
     words.extend(
         decision

@@ -40,7 +40,8 @@ impl<H: Http> Sink for Kv<H> {
     type Config = Config;
 
     fn describe() -> Description {
-        let (name, version) = (env!("CARGO_PKG_NAME"), env!("CARGO_PKG_VERSION"));
+        let name = env!("CARGO_PKG_NAME");
+        let version = env!("CARGO_PKG_VERSION");
         Description::keyed(name, version, Guarantee::Convergent)
     }
 
@@ -57,7 +58,8 @@ impl<H: Http> Sink for Kv<H> {
     }
 
     fn write<B: Batch>(&mut self, batch: &mut B, expected: Option<&str>, next: &str) -> Result {
-        let (http, store) = (&self.http, &self.store);
+        let http = &self.http;
+        let store = &self.store;
         let (found, mut version) = Version::read::<String>(http, &format!("{store}/checkpoint"))?;
         if found.as_deref() != expected {
             return Err(Error::Conflict(found));

@@ -52,13 +52,18 @@ impl<H: Http> Retire for Kv<H> {
     }
 
     fn retire(&mut self, expected: &str, keep_data: bool) -> Result {
-        let (http, store) = (&self.http, &self.store);
+        let http = &self.http;
+        let store = &self.store;
         let (found, mut version) = Version::read::<String>(http, &format!("{store}/checkpoint"))?;
         if found.as_deref() != Some(expected) {
             return Err(Error::Conflict(found));
         }
         let keys = self.views.iter().map(|view| format!("{}/[", view.name));
-        let keys: Vec<_> = keys.filter(|_| !keep_data).collect();
+        let keys: Vec<_> = if keep_data {
+            Vec::new()
+        } else {
+            keys.collect()
+        };
         let change = json!({ "delete_prefix": keys, "set": { "checkpoint": null } });
         version.patch(http, store, &change)
     }

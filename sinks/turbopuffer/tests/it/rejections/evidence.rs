@@ -8,7 +8,7 @@ fn has_live_rows(request: &Request) -> bool {
     let deleted = &body(request)["upsert_columns"]["deleted"];
     deleted
         .as_array()
-        .is_some_and(|it| it.contains(&json!(false)))
+        .is_some_and(|values| values.contains(&json!(false)))
 }
 
 fn is_probe(request: &Request) -> bool {
@@ -82,7 +82,7 @@ fn a_run_is_blamed_if_it_is_short_or_a_live_row_is_accepted_after_it() {
         let hidden = world
             .active()
             .into_iter()
-            .filter(|it| it["deleted"] == true);
+            .filter(|document| document["deleted"] == true);
         assert_eq!((batch.rejected.len(), hidden.count()), (bad, bad));
     }
 }
@@ -115,7 +115,7 @@ fn readers_never_see_a_probe_even_if_it_arrives_late() {
     let live = world
         .active()
         .into_iter()
-        .filter(|it| it["deleted"] == false);
+        .filter(|document| document["deleted"] == false);
     assert_eq!(live.count(), 1);
 }
 

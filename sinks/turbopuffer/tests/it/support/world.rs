@@ -92,10 +92,11 @@ impl World {
         let columns = &body["upsert_columns"];
         let is_embedded =
             body["schema"]["title"]["embed"].is_object() && columns["meaning"].is_null();
-        let texts = columns["id"]
-            .as_array()
-            .filter(|_| is_embedded)
-            .map_or(0, Vec::len);
+        let texts = if is_embedded {
+            columns["id"].as_array().map_or(0, Vec::len)
+        } else {
+            0
+        };
         self.runtime.block_on(async {
             let builder = self
                 .client

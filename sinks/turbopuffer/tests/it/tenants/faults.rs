@@ -11,7 +11,7 @@ pub fn set_listing(world: &World, can_list: bool) {
     let mut account = Account::default();
     account
         .permissions
-        .retain(|it| can_list || *it != Permission::List);
+        .retain(|permission| can_list || *permission != Permission::List);
     world.server.set_account(account);
 }
 
@@ -41,7 +41,8 @@ pub fn before_request(
     dies: bool,
     event: fn(&World),
 ) -> Rc<Cell<bool>> {
-    let (is_reached, mut count) = (Rc::new(Cell::new(false)), 0);
+    let is_reached = Rc::new(Cell::new(false));
+    let mut count = 0;
     let shared = is_reached.clone();
     world.intercept(move |world, _| {
         if shared.get() && dies {
@@ -67,7 +68,7 @@ fn assert_clean(world: &World, tenants: &[&str]) {
     maintain(world);
     world.elapsed_ms.update(|ms| ms + 25 * 3_600_000);
     maintain(world);
-    let mut expected = Vec::from_iter(tenants.iter().map(|it| namespace(world, it)));
+    let mut expected = Vec::from_iter(tenants.iter().map(|tenant| namespace(world, tenant)));
     expected.sort();
     assert_eq!(world.namespaces(), expected);
     assert_eq!(world.documents("docs-control").len(), 2 + tenants.len());

@@ -136,13 +136,19 @@ fn cost(world: &World, batch: ChunkBatch) -> Cost {
             .map(<[u64]>::len)
             .max()
             .unwrap(),
-        idle_ms: batch.2.windows(2).map(|it| it[1] - it[0]).max().unwrap(),
+        idle_ms: batch
+            .2
+            .windows(2)
+            .map(|pair| pair[1] - pair[0])
+            .max()
+            .unwrap(),
     }
 }
 
 /// A row with each id for each tenant, interleaved. The length of a title is its id plus one.
 fn interleaved(time: u64, tenants: usize, ids: std::ops::Range<usize>) -> ChunkBatch {
-    let of_id = |id| (0..tenants).map(move |it| format!("{it} {id} {}", "x".repeat(id + 1)));
+    let of_id =
+        |id| (0..tenants).map(move |tenant| format!("{tenant} {id} {}", "x".repeat(id + 1)));
     let rows = Vec::from_iter(ids.flat_map(of_id));
     chunked(time, &rows, rows.len().div_ceil(4))
 }
@@ -266,7 +272,10 @@ fn throttled_writes_share_one_pause_and_do_not_fail_their_batch() {
 fn assert_vectors_match(world: &World, tenants: usize) {
     for tenant in 0..tenants {
         let documents = world.documents(&namespace(world, &tenant.to_string()));
-        for document in documents.iter().filter(|it| it["deleted"] == false) {
+        for document in documents
+            .iter()
+            .filter(|document| document["deleted"] == false)
+        {
             let length = document["title"].as_str().unwrap().len();
             assert_eq!(document["meaning"][0], length as f64, "{document}");
         }
@@ -277,7 +286,8 @@ fn assert_vectors_match(world: &World, tenants: usize) {
 fn a_rejected_or_throttled_text_affects_no_other_tenant_of_its_request() {
     let mut world = routed(World::embedding(SERVICE));
     let mut second = world.settings["transforms"][0].clone();
-    (second["attribute"], second["batch_texts"]) = (json!("other"), json!(2));
+    second["attribute"] = json!("other");
+    second["batch_texts"] = json!(2);
     let transforms = world.settings["transforms"].as_array_mut().unwrap();
     transforms.push(second);
     world.write(as_snapshot(interleaved(60, 3, 0..2))).unwrap();
@@ -302,7 +312,10 @@ fn a_rejected_or_throttled_text_affects_no_other_tenant_of_its_request() {
     ];
     let mut batch = at(70, &rows);
     world.run(&mut batch).unwrap();
-    assert_eq!(Vec::from_iter(batch.rejected.iter().map(|it| it.row)), [1]);
+    assert_eq!(
+        Vec::from_iter(batch.rejected.iter().map(|rejection| rejection.row)),
+        [1]
+    );
     let found = ["0", "1", "2"].map(|tenant| titles(&world, tenant));
     assert_eq!(json!(found), json!([["abc"], ["abcde"], ["x", "xx", "xx"]]));
     assert_vectors_match(&world, 3);

@@ -17,7 +17,7 @@ fn vectors(kind: &str) -> Vec<Value> {
 fn load_tenant_vectors(world: &mut World) {
     for (index, vector) in vectors("tenants").iter().enumerate() {
         let [sql, value, digest] =
-            ["type", "value", "digest"].map(|it| vector[it].as_str().unwrap());
+            ["type", "value", "digest"].map(|field| vector[field].as_str().unwrap());
         let (ty, values) = match sql {
             "bigint" => (
                 ColumnType::Int64,
@@ -52,7 +52,7 @@ fn namespaces_have_the_names_of_the_shared_vectors() {
     for (index, vector) in vectors("tenants").iter().enumerate() {
         let control = &world.documents(&format!("names{index}-control"))[0];
         let [active, digest] =
-            [&control["active"], &vector["digest"]].map(|it| it.as_str().unwrap());
+            [&control["active"], &vector["digest"]].map(|value| value.as_str().unwrap());
         assert_eq!(
             world.documents(&format!("{active}-{digest}"))[0]["title"],
             digest
@@ -63,7 +63,8 @@ fn namespaces_have_the_names_of_the_shared_vectors() {
 #[test]
 fn control_documents_have_the_names_of_the_shared_vectors() {
     for vector in vectors("sinks") {
-        let (world, field) = (world(), |name: &str| vector[name].as_str().unwrap());
+        let world = world();
+        let field = |name: &str| vector[name].as_str().unwrap();
         let second = View {
             name: field("view").into(),
             ..world.view.clone()
@@ -141,7 +142,8 @@ fn the_helpers_hide_tombstones_follow_a_switch_and_tell_empty_from_deleted() {
             snapshots.push(world.active_name());
         }
         world.write(at(70, &["acme 3"])).unwrap();
-        let (url, snapshots) = (world.server.url(), snapshots.join(" "));
+        let url = world.server.url();
+        let snapshots = snapshots.join(" ");
         let environment = [
             ("TURBOPUFFER_BASE_URL", &*url),
             ("TURBOPUFFER_API_KEY", "key"),

@@ -17,7 +17,9 @@ fn changed(rows: &[impl AsRef<str>]) -> World {
 }
 
 fn many() -> World {
-    changed(&Vec::from_iter((0..TENANTS).map(|it| format!("{it} 1 x"))))
+    changed(&Vec::from_iter(
+        (0..TENANTS).map(|tenant| format!("{tenant} 1 x")),
+    ))
 }
 
 /// The number of namespaces that accept a filter on `title`.
@@ -94,7 +96,8 @@ fn what_a_stale_worker_declares_is_corrected() {
     maintain(&world).unwrap();
     let settings = world.settings.clone();
     world.settings["filterable"] = json!([]);
-    let (newer, mut has_run) = (settings.clone(), false);
+    let newer = settings.clone();
+    let mut has_run = false;
     world.intercept(move |world, request| {
         if is_declaration(request) && !std::mem::replace(&mut has_run, true) {
             let context = mz_sink_guest::Context {

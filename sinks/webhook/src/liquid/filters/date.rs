@@ -134,10 +134,8 @@ impl Zoned<'_> {
         context: &Context,
     ) -> Option<String> {
         let date = &self.local;
-        let (weekday, month) = (
-            WEEKDAYS[date.weekday() as usize],
-            MONTHS[date.month as usize - 1],
-        );
+        let weekday = WEEKDAYS[date.weekday() as usize];
+        let month = MONTHS[date.month as usize - 1];
         let combined = |pattern| self.strftime(pattern, context).ok();
         Some(match code {
             'A' => weekday.into(),

@@ -78,7 +78,8 @@ fn pieces<'a>(text: &'a str, separator: &str) -> Vec<&'a str> {
 }
 
 fn replace(input: &Value, args: Arguments, context: &mut Context) -> Result<Value> {
-    let (text, replacement) = (input.text(), args.text(1));
+    let text = input.text();
+    let replacement = args.text(1);
     let pieces = pieces(&text, &args.text(0));
     context.check_space(pieces.len().saturating_mul(replacement.len()))?;
     Ok(pieces.join(&replacement).into())
@@ -106,7 +107,8 @@ fn split(input: &Value, args: Arguments, context: &mut Context) -> Result<Value>
 }
 
 fn truncate(input: &Value, args: Arguments) -> Value {
-    let (text, ellipsis) = (input.text(), args.text_or(1, "..."));
+    let text = input.text();
+    let ellipsis = args.text_or(1, "...");
     let length = args.number_or(0, 50.0).ceil() as usize;
     if text.chars().count() <= length {
         return input.clone();

@@ -77,7 +77,11 @@ impl Normal {
         };
         let first = answer.iter().position(is_row);
         let completed = answer.iter().any(|m| m.get("CommandComplete").is_some());
-        let last = answer.iter().rposition(is_row).filter(|_| completed);
+        let last = if completed {
+            answer.iter().rposition(is_row)
+        } else {
+            None
+        };
         let mut at = 0;
         answer.retain(|message| {
             let here = Some(at);

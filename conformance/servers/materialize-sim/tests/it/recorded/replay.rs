@@ -119,7 +119,8 @@ pub async fn replay(scenario: &Scenario) -> Vec<Compared> {
         }
     }
     let named: Vec<String> = exchanges.iter().flat_map(named_times).collect();
-    let (mut real, mut simulated) = (Normal::default(), Normal::default());
+    let mut real = Normal::default();
+    let mut simulated = Normal::default();
     real.named.clone_from(&named);
     simulated.named = named;
     let mut declared: HashMap<&str, bool> = HashMap::new();

@@ -113,10 +113,8 @@ pub async fn fetch_past(client: &Client, frontier: u64) -> Vec<Row> {
         all.extend(rows(client, "FETCH ALL c").await.unwrap());
         let mut progress = all.iter().filter(|row| is_progress(row));
         let first = progress.next().map(time);
-        let last = progress
-            .next_back()
-            .map(time)
-            .or(first.filter(|_| frontier > 0));
+        let fallback = if frontier > 0 { first } else { None };
+        let last = progress.next_back().map(time).or(fallback);
         if last.is_some_and(|last| last > frontier) {
             return all;
         }

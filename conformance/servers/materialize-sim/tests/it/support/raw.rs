@@ -37,7 +37,8 @@ impl Raw {
         let mut startup = Startup::default();
         startup.protocol_number_minor = 0;
         for (name, value) in parameters {
-            let (name, value) = ((*name).to_owned(), (*value).to_owned());
+            let name = (*name).to_owned();
+            let value = (*value).to_owned();
             startup.parameters.insert(name, value);
         }
         let mut bytes = BytesMut::new();

@@ -20,10 +20,8 @@ async fn bm25_prefers_rare_words_and_short_texts_and_needs_an_index() {
         },
     });
     sim.write(200, write);
-    let (tea, hot) = (
-        json!(["title", "BM25", "TEA"]),
-        json!(["tags", "BM25", "hot"]),
-    );
+    let tea = json!(["title", "BM25", "TEA"]);
+    let hot = json!(["tags", "BM25", "hot"]);
     for (rank_by, expected) in [
         (tea.clone(), json!([2, 1])),
         (hot.clone(), json!([4, 3])),

@@ -370,9 +370,11 @@ async fn native_embeddings_limit_attributes_and_embedded_rows_and_refuse_empty_t
         (4, 1, "", false, 400),
         (4, 1, "", true, 400),
     ] {
-        let (mut schema, mut columns) = (json!({}), json!({ "id": Vec::from_iter(0..rows) }));
+        let mut schema = json!({});
+        let mut columns = json!({ "id": Vec::from_iter(0..rows) });
         for number in 0..attributes {
-            let (source, vector) = (format!("t{number}"), format!("v{number}"));
+            let source = format!("t{number}");
+            let vector = format!("v{number}");
             schema[&source] =
                 json!({ "type": "string", "embed": { "model": "m", "attribute": vector } });
             schema[&vector] = json!({ "type": "[1]f32", "ann": true });

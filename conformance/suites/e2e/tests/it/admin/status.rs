@@ -17,7 +17,7 @@ async fn watch(folder: &Path, undelivered: u64, mut is_done: impl FnMut(&Value) 
         let listed = command(folder, "sinks --json").await.output;
         let mut sinks = listed
             .lines()
-            .filter_map(|it| serde_json::from_str(it).ok());
+            .filter_map(|line| serde_json::from_str(line).ok());
         if let Some(sink) = sinks.find(|sink: &Value| sink["tenant"] == "acme") {
             if let Some(lag) = sink["lag_ms"].as_u64() {
                 assert!(asked - lag <= undelivered, "{asked} {undelivered} {sink}");

@@ -24,10 +24,8 @@ async fn until(client: &Client, rows: &str, expected: usize) {
 }
 
 async fn command(postgres: &Postgres, arguments: &str) -> Ended {
-    let (config, component) = (
-        postgres.world.file("mz-wasm-sink.toml"),
-        guest("postgres").unwrap(),
-    );
+    let config = postgres.world.file("mz-wasm-sink.toml");
+    let component = guest("postgres").unwrap();
     let words = arguments.split(' ').map(|word| match word {
         "SINK" => component.as_os_str(),
         word => word.as_ref(),
@@ -44,10 +42,8 @@ async fn command(postgres: &Postgres, arguments: &str) -> Ended {
 async fn a_table_keeps_each_dead_letter_once_through_crashes_and_serves_the_commands() {
     let postgres = Postgres::start().await.unwrap();
     let database = postgres_server::database().await.unwrap();
-    let (state, target) = (
-        database.connect().await.unwrap(),
-        postgres.connect().await.unwrap(),
-    );
+    let state = database.connect().await.unwrap();
+    let target = postgres.connect().await.unwrap();
     let table = postgres.world.table(&COLUMNS).await.unwrap();
     let name = &table.name;
     let insert = async |values: &str| {

@@ -38,7 +38,7 @@ async fn debezium_events() -> Vec<String> {
     let columns = names
         .iter()
         .zip(COLUMNS)
-        .map(|(name, it)| (name.as_str(), it[0]));
+        .map(|(name, column)| (name.as_str(), column[0]));
     events.table = events.world.table(&Vec::from_iter(columns)).await.unwrap();
     let config = events.config("event_format = 'debezium'", CHECKPOINT);
     let mut host = events.host(&edited(
@@ -49,17 +49,22 @@ async fn debezium_events() -> Vec<String> {
     events.committed(&mut host).await;
     let control = events.world.control().unwrap();
     for (diff, count) in [(1, 1), (-1, 2)] {
-        let row = COLUMNS.iter().map(|it| Some(it[1].into())).collect();
+        let row = COLUMNS
+            .iter()
+            .map(|column| Some(column[1].into()))
+            .collect();
         control
             .apply(&events.table.name, vec![(row, diff)])
             .unwrap();
         events
-            .until(&mut host, "an event", |it| it.received().len() == count)
+            .until(&mut host, "an event", |receiver| {
+                receiver.received().len() == count
+            })
             .await;
     }
     let received = events.receiver.received().into_iter();
     received
-        .map(|it| String::from_utf8_lossy(&it.body).into())
+        .map(|request| String::from_utf8_lossy(&request.body).into())
         .collect()
 }
 
@@ -68,7 +73,7 @@ async fn debezium_events_have_typed_rows() {
     let parse = |json: &str| serde_json::from_str::<Value>(json).unwrap();
     let row = parse(&format!(
         "{{{}}}",
-        joined(|at, it| format!(r#""c{at}":{}"#, it[2]))
+        joined(|at, column| format!(r#""c{at}":{}"#, column[2]))
     ));
     let events = debezium_events().await;
     assert_eq!(parse(&events[0])["after"], row);
@@ -97,9 +102,9 @@ async fn slow_flink_reads_every_common_type() {
     java.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/it/events/ReadDebezium.java"));
     java.arg(format!(
         "ROW<{}>",
-        joined(|at, it| format!("c{at} {}", it[3]))
+        joined(|at, column| format!("c{at} {}", column[3]))
     ));
-    let row = joined(|_, it| it[4].into());
+    let row = joined(|_, column| column[4].into());
     assert_eq!(
         output(java.args(debezium_events().await)),
         format!("+I[{row}]\n-D[{row}]\n")

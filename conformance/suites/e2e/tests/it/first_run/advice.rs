@@ -19,13 +19,13 @@ impl Shell {
 
 fn advised_flag(ended: &Ended) -> &str {
     let mut lines = ended.error().lines();
-    let flag = lines.find_map(|it| it.strip_prefix("  note: on the command line, use "));
+    let flag = lines.find_map(|line| line.strip_prefix("  note: on the command line, use "));
     flag.unwrap_or_else(|| panic!("no flag in {}", ended.output))
 }
 
 fn advised_command<'a>(ended: &'a Ended, name: &str) -> &'a str {
     let mut spans = ended.output.split('`');
-    let command = spans.find(|it| it.starts_with(&format!("mz-wasm-sink {name}")));
+    let command = spans.find(|span| span.starts_with(&format!("mz-wasm-sink {name}")));
     command.unwrap_or_else(|| panic!("no {name} in {}", ended.output))
 }
 
@@ -222,7 +222,8 @@ async fn a_terminal_shows_that_the_component_is_loading() {
     let config = "sink_id = 's'\nsource.object = 'orders'\ncomponent.file = 'builtin:webhook'\n\
                   sink.url = 'http://127.0.0.1:1'\nmaterialize.password_file = 'pipe'";
     shell.write(super::CONFIG, config);
-    let (folder, program) = (shell.directory.path(), e2e::program().unwrap());
+    let folder = shell.directory.path();
+    let program = e2e::program().unwrap();
     let line = format!(
         "cd {folder:?} && mkfifo pipe && \
          exec script -qfec 'stty cols 80 rows 24; exec {program:?} run' /dev/null"

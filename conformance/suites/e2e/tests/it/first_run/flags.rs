@@ -28,16 +28,19 @@ async fn the_readme_runs_a_component_in_an_empty_folder() {
     let store = kv_sim::Server::start(Default::default()).await.unwrap();
     let mut lines = include_str!("../../../../../../README.md").lines();
     let command = lines
-        .find_map(|it| {
-            it.strip_prefix("mz-wasm-sink ")
-                .filter(|it| it.starts_with("run sink.wasm "))
+        .find_map(|line| {
+            line.strip_prefix("mz-wasm-sink ")
+                .filter(|command| command.starts_with("run sink.wasm "))
         })
         .unwrap();
     let mut host = shell.start(&command.replace("http://127.0.0.1:7070", &store.url()));
     host.until("the row", async |_| {
-        store
-            .contents("items")
-            .is_some_and(|it| it.values.values().any(|row| row.get().contains("\"tea\"")))
+        store.contents("items").is_some_and(|contents| {
+            contents
+                .values
+                .values()
+                .any(|row| row.get().contains("\"tea\""))
+        })
     })
     .await;
     host.terminate().unwrap();

@@ -229,7 +229,7 @@ async fn previous_rows_that_have_outgrown_the_constant_key_get_a_command_that_wo
     let bodies = String::from_iter(
         requests
             .iter()
-            .map(|it| String::from_utf8_lossy(it.body.as_ref())),
+            .map(|request| String::from_utf8_lossy(request.body.as_ref())),
     );
     assert!(
         bodies.contains("\"id\":1") && bodies.contains("\"id\":2"),

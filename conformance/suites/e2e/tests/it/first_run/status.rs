@@ -31,7 +31,8 @@ impl Shell {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long-running"]
 async fn status_names_each_state_of_a_run_also_while_materialize_is_down() {
-    let (shell, receiver) = (Shell::new().await, Server::start().await.unwrap());
+    let shell = Shell::new().await;
+    let receiver = Server::start().await.unwrap();
     let sink = &format!(
         "webhook --from orders --key id --sink-id s --to {}",
         receiver.url()
@@ -93,7 +94,8 @@ async fn status_names_each_state_of_a_run_also_while_materialize_is_down() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long-running"]
 async fn a_dropped_view_is_named_at_once() {
-    let (shell, receiver) = (Shell::new().await, Server::start().await.unwrap());
+    let shell = Shell::new().await;
+    let receiver = Server::start().await.unwrap();
     let sink = &format!("webhook --from totals --to {}", receiver.url());
     let mut host = shell.caught_up(sink).await;
     shell
@@ -122,7 +124,8 @@ async fn a_dropped_view_is_named_at_once() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long-running"]
 async fn a_body_that_never_ends_matters_only_if_a_setting_reads_it() {
-    let (shell, receiver) = (Shell::new().await, Server::start().await.unwrap());
+    let shell = Shell::new().await;
+    let receiver = Server::start().await.unwrap();
     receiver.order((0..20).map(|_| Fault::SlowBody(Duration::from_secs(3600))));
     let run = format!(
         "run webhook --once --from orders --key id --to {}",
@@ -141,11 +144,10 @@ async fn a_body_that_never_ends_matters_only_if_a_setting_reads_it() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs PostgreSQL"]
 async fn a_wrong_password_a_dotted_table_and_a_revoked_privilege_are_named() {
-    let (shell, database) = (
-        Shell::new().await,
-        postgres_server::database().await.unwrap(),
-    );
-    let (role, address) = (database.name(), database.cluster().address());
+    let shell = Shell::new().await;
+    let database = postgres_server::database().await.unwrap();
+    let role = database.name();
+    let address = database.cluster().address();
     let sink = |password: &str| {
         format!(
             "postgres --from orders --key id --to postgres://{role}:{password}@{address}/{role}"

@@ -19,7 +19,7 @@ async fn an_event_sink_switches_with_a_snapshot_and_keeps_its_keys_and_dead_lett
         let received = receiver.received();
         let body = received
             .last()
-            .map(|it| serde_json::from_slice::<Value>(it.body.as_ref()).unwrap());
+            .map(|request| serde_json::from_slice::<Value>(request.body.as_ref()).unwrap());
         body.unwrap_or_default()
     };
     let sink = format!(
@@ -73,6 +73,6 @@ async fn an_event_sink_switches_with_a_snapshot_and_keeps_its_keys_and_dead_lett
         receiver
             .received()
             .iter()
-            .any(|it| has_row(it.body.as_ref()))
+            .any(|request| has_row(request.body.as_ref()))
     );
 }

@@ -64,7 +64,9 @@ async fn its_requests_are_all_in_the_metrics_and_its_warnings_appear_once() {
         let counted = counts.sum::<f64>() as usize;
         let mut requests = site.world.turbopuffer.requests();
         // Another test's sink may still be calling this port, if its server had it before.
-        requests.retain(|it| it.path == "/v1/namespaces" || it.path.contains("/namespaces/s"));
+        requests.retain(|request| {
+            request.path == "/v1/namespaces" || request.path.contains("/namespaces/s")
+        });
         let received = requests.len() + texts.load(Relaxed);
         if counted == received {
             break;

@@ -48,7 +48,8 @@ impl Site {
             world,
             server: String::new(),
         };
-        let (source, url) = (site.world.url(), site.world.turbopuffer.url());
+        let source = site.world.url();
+        let url = site.world.turbopuffer.url();
         let cache = crate::serve::shared_cache("turbopuffer");
         let admin = "admin = { listen = '127.0.0.1:0', tokens.ops.env = 'MZ_WASM_SINK_TOKEN' }";
         let grants = format!(
@@ -90,7 +91,8 @@ impl Site {
 
     /// Starts a line of `sh`, in which `$MZ` is the program.
     fn spawn(&self, line: &str) -> Host {
-        let (folder, program) = (self.world.file(""), e2e::program().unwrap());
+        let folder = self.world.file("");
+        let program = e2e::program().unwrap();
         let variables = [
             ("MZ", program.to_str().unwrap()),
             ("SERVER", &self.server),

@@ -57,8 +57,9 @@ impl Samples {
 /// Returns the record of all JSON outputs, routes and metrics. `metrics` is the generated table of
 /// metrics, which has the labels of those without a sample.
 pub(super) async fn observe(metrics: &str) -> Record {
-    let (mut site, mut samples, mut record) =
-        (Site::new().await, Samples::default(), Record::default());
+    let mut site = Site::new().await;
+    let mut samples = Samples::default();
+    let mut record = Record::default();
     let stopped = "acme/s --config-dir d";
     without_process(&site, &mut samples).await;
     let verified = format!("verify.interval = '1s'\n{}", site.sink("s"));

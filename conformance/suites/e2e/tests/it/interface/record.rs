@@ -149,7 +149,8 @@ impl Record {
             if now.contains(ABSENT) && !then.contains(ABSENT) {
                 return Some(format!("{item} is missing in some states"));
             }
-            let (then, now) = (known(then), known(now));
+            let then = known(then);
+            let now = known(now);
             (!then.is_empty() && then != now)
                 .then(|| format!("{item} was {}, and is {}", joined(&then), joined(&now)))
         });

@@ -12,10 +12,8 @@ use super::{alerts, outputs};
 
 /// Returns a file of `host/deploy/monitoring`, as of a release or as it is now.
 fn monitoring_file(name: &str, release: Option<&str>) -> String {
-    let (root, path) = (
-        concat!(env!("CARGO_MANIFEST_DIR"), "/../../.."),
-        format!("host/deploy/monitoring/{name}"),
-    );
+    let root = concat!(env!("CARGO_MANIFEST_DIR"), "/../../..");
+    let path = format!("host/deploy/monitoring/{name}");
     let Some(commit) = release else {
         return fs::read_to_string(format!("{root}/{path}")).unwrap();
     };

@@ -175,7 +175,8 @@ async fn a_person_is_asked_before_events_go_to_a_real_server() {
          source = {{ object = 'items', key = ['id'] }}\nsink.url = '{url}'"
     );
     let kit = Kit::new("webhook", &config);
-    let (program, file) = (program().unwrap(), kit.file("kit.toml"));
+    let program = program().unwrap();
+    let file = kit.file("kit.toml");
     let dev = format!("{program:?} dev {:?} --config {file:?}", kit.component);
     // `script` provides the terminal.
     let mut terminal = Command::new("script")

@@ -12,7 +12,8 @@ async fn scenarios_of_an_author_run_and_results_are_written_for_other_programs()
     let kit = Kit::new("kv-rust", KV);
     let own = "# Tea.\nview teas (id bigint) key (id)\nbatch\n+ teas [1]\nbatch\n- teas [1]\n";
     std::fs::write(kit.file("tea.txt"), own).unwrap();
-    let (folder, results) = (kit.folder.path().to_string_lossy(), kit.file("junit.xml"));
+    let folder = kit.folder.path().to_string_lossy();
+    let results = kit.file("junit.xml");
     let junit = results.to_string_lossy();
     let arguments = ["--scenarios", &folder, "--only", "tea", "--junit", &junit];
     let ended = kit.run(&arguments).await;
@@ -86,7 +87,8 @@ async fn a_recording_reports_a_key_that_is_unknown_or_not_unique() {
     let table = "CREATE TABLE t (id int, v text) WITH (RETAIN HISTORY FOR '1h')";
     let rows = "INSERT INTO t VALUES (1, 'a'), (1, 'b')";
     world.sql(&[table, rows]).await.unwrap();
-    let (url, out) = (world.url(), world.file("t.jsonl"));
+    let url = world.url();
+    let out = world.file("t.jsonl");
     for (key, code, text) in [
         ("idd", 1, r#"--key from "id", "v""#),
         ("id", 0, "the same key"),
@@ -106,7 +108,8 @@ async fn a_recording_checks_its_output_before_the_snapshot() {
     // The snapshot of this view never completes, so only an earlier check can find the directory.
     let view = "CREATE VIEW one (id) AS VALUES (1)";
     world.sql(&[view]).await.unwrap();
-    let (directory, new) = (world.file("directory"), world.file("new.jsonl"));
+    let directory = world.file("directory");
+    let new = world.file("new.jsonl");
     std::fs::create_dir(&directory).unwrap();
     for (path, error) in [
         (&directory, "Is a directory"),

@@ -180,10 +180,8 @@ batch
 "#;
     let folder = e2e::folder().unwrap();
     std::fs::write(folder.path().join("few.txt"), scenario).unwrap();
-    let (folder, id) = (
-        folder.path().to_str().unwrap(),
-        "few/stale@3+crash-before@21",
-    );
+    let folder = folder.path().to_str().unwrap();
+    let id = "few/stale@3+crash-before@21";
     is_right("kv-rust", KV, &["--scenarios", folder, "--only", id]).await;
     // Here it is killed at another of its calls while it stands still.
     let url = format!("{EVENTS}url = \"https://example.com/hook\"\n");

@@ -80,10 +80,8 @@ impl Case {
 #[tokio::test]
 async fn the_columns_of_a_key_are_found_by_name_and_not_by_position() {
     let columns = [("a", "int"), ("b", "text"), ("c", "int")];
-    let (first, second): (Row<'_>, Row<'_>) = (
-        &[Some("1"), Some("x"), Some("2")],
-        &[Some("2"), Some("x"), Some("1")],
-    );
+    let first: Row<'_> = &[Some("1"), Some("x"), Some("2")];
+    let second: Row<'_> = &[Some("2"), Some("x"), Some("1")];
     let key = "[\"c\", \"a\"]";
     let mut case = Case::start(&columns, key, "", &[first, second]).await;
     assert_eq!(
@@ -147,7 +145,8 @@ async fn nan_and_infinities_are_neither_null_nor_the_end_as_key_or_as_value() {
 #[tokio::test]
 async fn years_before_christ_and_beyond_9999_arrive_as_they_are() {
     let columns = [("k", "int"), ("d", "date"), ("t", "timestamp")];
-    let (early, late) = ("0044-03-15 BC", "15000-12-31");
+    let early = "0044-03-15 BC";
+    let late = "15000-12-31";
     let times = [
         format!("{late} 23:59:59.5"),
         "0044-03-15 10:00:00 BC".to_owned(),
@@ -218,8 +217,10 @@ async fn neighbouring_keys_that_all_move_up_by_one_lose_no_row() {
             .map(|(k, v)| [Some(k.as_str()), Some(v.as_str())])
             .collect()
     };
-    let (before, after) = (from(0), from(1));
-    let (before, after) = (slices(&before), slices(&after));
+    let before = from(0);
+    let after = from(1);
+    let before = slices(&before);
+    let after = slices(&after);
     let mut case = Case::start(&columns, "[\"k\"]", "id_type = \"uint\"", &before).await;
     case.apply(&before, &after).await;
     let expected: Value = (0..20).map(|v| json!([v + 1, v.to_string()])).collect();

@@ -168,7 +168,8 @@ async fn what_succeeds_at_once_is_sent_once_and_one_bad_row_costs_only_itself() 
             .count()
     };
     let before = writes();
-    let (t, long) = (&table.name, "x".repeat(5000));
+    let t = &table.name;
+    let long = "x".repeat(5000);
     let insert = format!("INSERT INTO {t} VALUES (2, 'b'), (3, '{long}'), (4, 'd')");
     world.sql(&[&insert]).await.unwrap();
     let now = world.now(&table).await.unwrap();
@@ -212,7 +213,8 @@ async fn a_target_that_stands_still_does_not_make_the_server_cut_off_a_slow_clie
     control.set_max_buffered_bytes(Some(1 << 20));
     let rows = late("POST", "/v2/namespaces/e2e-", "\"upsert_columns\"");
     world.turbopuffer.add_faults([rows]);
-    let (t, text) = (&table.name, "x".repeat(500_000));
+    let t = &table.name;
+    let text = "x".repeat(500_000);
     // While one write is held, the worker fetches five times as much as the server would buffer.
     for k in 2..12 {
         let with_row = control.sent_bytes() + text.len() as u64;

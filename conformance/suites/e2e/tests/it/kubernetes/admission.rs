@@ -19,7 +19,12 @@ pub async fn store_before_upgrade(cluster: &Cluster, resources: &[Value]) {
     }
     let delete = ["delete", "validatingadmissionpolicybindings", "--all"];
     plane.kubectl(&delete).await.unwrap();
-    let stored = async || Ok(plane.apply(resources).await.map_err(|it| it.to_string()));
+    let stored = async || {
+        Ok(plane
+            .apply(resources)
+            .await
+            .map_err(|error| error.to_string()))
+    };
     eventually(stored).await.unwrap();
     install(&deploy_file("chart/crds")).await;
     until_refused(cluster, sink("default", "a.b", "t"), "no dots").await;
@@ -66,7 +71,10 @@ async fn dry_run(cluster: &Cluster, command: &str, resources: &[Value]) -> Strin
     ];
     let arguments: Vec<_> = command.split(' ').chain(options).collect();
     let outcome = cluster.plane.kubectl(&arguments).await;
-    outcome.err().map(|it| it.to_string()).unwrap_or_default()
+    outcome
+        .err()
+        .map(|error| error.to_string())
+        .unwrap_or_default()
 }
 
 async fn invalid_specs_are_refused_however_they_are_sent(cluster: &Cluster) {
@@ -88,7 +96,7 @@ async fn invalid_specs_are_refused_however_they_are_sent(cluster: &Cluster) {
             let name = format!("\"case-{index}\"");
             let error = errors
                 .split("Error from server")
-                .find(|it| it.contains(&name));
+                .find(|error| error.contains(&name));
             let is_as_expected = match case["error"].as_str() {
                 Some(expected) => error.is_some_and(|error| error.contains(expected)),
                 None => error.is_none(),

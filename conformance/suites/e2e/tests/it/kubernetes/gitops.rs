@@ -64,7 +64,7 @@ impl<'a> HealthChecks<'a> {
     /// The verdicts of Argo CD and of Flux on a Sink.
     pub async fn of(&self, sink: &Value) -> String {
         let [namespace, name] =
-            ["namespace", "name"].map(|it| sink["metadata"][it].as_str().unwrap());
+            ["namespace", "name"].map(|field| sink["metadata"][field].as_str().unwrap());
         let label = [
             "label",
             "--dry-run=server",

@@ -33,7 +33,7 @@ impl Fixture<'_> {
 
     /// The manual's check, with a shorter timeout.
     async fn is_renewed(&self, lease: &Value) -> bool {
-        let [namespace, name] = ["namespace", "name"].map(|it| lease[it].as_str().unwrap());
+        let [namespace, name] = ["namespace", "name"].map(|field| lease[field].as_str().unwrap());
         let watch = format!(
             "get lease {name} -n {namespace} --watch-only --request-timeout=1500ms -o name"
         );

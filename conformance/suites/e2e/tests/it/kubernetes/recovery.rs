@@ -8,7 +8,8 @@ const TOKEN: &str = "depot-recovers-0123456789";
 
 /// Runs a command outside the pod.
 async fn run(pod: &Pod, words: &str) -> Ended {
-    let (folder, words) = (folder().unwrap(), format!("{words} --server {}", pod.url));
+    let folder = folder().unwrap();
+    let words = format!("{words} --server {}", pod.url);
     let words: Vec<_> = words.split(' ').map(AsRef::as_ref).collect();
     let host = Host::start_in(&words, folder.path(), &[("MZ_WASM_SINK_TOKEN", TOKEN)]);
     host.unwrap().end(PATIENCE).await.unwrap()
@@ -42,7 +43,8 @@ pub async fn check(cluster: &Cluster) {
     cluster.plane.apply(&resources).await.unwrap();
     let status = cluster.wait_for(&stock, "Ready").await.unwrap()["status"].take();
     pods.sort_by_key(|pod| status["pod"] == pod.name);
-    let (other, owner) = (&pods[0], &pods[1]);
+    let other = &pods[0];
+    let owner = &pods[1];
     let http = reqwest::Client::builder().no_proxy().build().unwrap();
     let request = http.get(format!("{}/livez", other.url));
     let by_service = request.header("host", format!("mz-wasm-sink.{NAMESPACE}.svc:6880"));

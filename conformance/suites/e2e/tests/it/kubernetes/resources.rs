@@ -130,7 +130,7 @@ impl<'a> Fixture<'a> {
             let events = list["items"].as_array().unwrap().iter();
             let fields = |event: &Value| {
                 ["type", "reason", "message"]
-                    .map(|it| event[it].as_str().unwrap())
+                    .map(|field| event[field].as_str().unwrap())
                     .join(" ")
             };
             let events: Vec<_> = events.map(fields).collect();
@@ -216,10 +216,8 @@ impl<'a> Fixture<'a> {
     }
 
     async fn bad_resources_disturb_nothing_else(&self) {
-        let (before, epoch) = (
-            self.cluster.current(&self.orders).await.unwrap(),
-            self.epoch().await,
-        );
+        let before = self.cluster.current(&self.orders).await.unwrap();
+        let epoch = self.epoch().await;
         let mut blog = self.tenant.clone();
         blog["metadata"]["name"] = "blog".into();
         blog["spec"]["namespaces"] = json!(["blog"]);

@@ -61,7 +61,8 @@ fn data_import(language: &str) -> (&'static str, &'static str, &'static str) {
 /// An edit to a data file changes what is deployed, and equal sources give an equal component.
 pub(super) async fn follows_its_sources(project: &Path, language: &str) {
     let (source, data, import) = data_import(language);
-    let (source, data) = (project.join(source), project.join(data));
+    let source = project.join(source);
+    let data = project.join(data);
     let good = fs::read_to_string(&source).ok();
     let text = format!("{}\n{import}\n", good.as_deref().unwrap_or_default());
     fs::write(&source, text).unwrap();

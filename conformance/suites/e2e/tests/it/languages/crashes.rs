@@ -87,7 +87,8 @@ async fn killed_between_any_two_requests_the_next_worker_goes_on(component: &str
             .rev()
             .filter(|sql| e2e::subscribes_to_rows(sql));
         // A kill can leave the ledger invalid. Its rebuild reads a snapshot that the sink does not get.
-        let (output, last) = (host.output(), subscriptions.next().unwrap());
+        let output = host.output();
+        let last = subscriptions.next().unwrap();
         let rebuilds =
             output.contains("rebuilding the ledger") && !last.contains("SNAPSHOT = false");
         let last = if rebuilds {

@@ -79,8 +79,10 @@ async fn follow(page: &str, start: &Path, test_options: &[&str]) -> PathBuf {
     let scripts = blocks(page).filter(|(kind, _)| *kind == "sh");
     let lines = scripts.flat_map(|(_, script)| script.lines());
     let commands = lines.flat_map(|line| line.split(" #").next().unwrap().split(" && "));
-    let (mut directory, mut variables) = (start.to_owned(), Vec::new());
-    let (mut emulator, mut sink) = (None, None);
+    let mut directory = start.to_owned();
+    let mut variables = Vec::new();
+    let mut emulator = None;
+    let mut sink = None;
     for command in commands {
         let spawn = |words: &[&str]| {
             let words: Vec<_> = words.iter().map(OsStr::new).collect();
@@ -110,7 +112,8 @@ async fn follow(page: &str, start: &Path, test_options: &[&str]) -> PathBuf {
             _ => projects::shell(&directory, command),
         }
     }
-    let ((emulator, url), mut sink) = (emulator.unwrap(), sink.unwrap());
+    let (emulator, url) = emulator.unwrap();
+    let mut sink = sink.unwrap();
     // `run` first compiles the component, which takes minutes on a busy machine.
     let mut wait = e2e::Wait::new("the row").within(BUILD);
     loop {

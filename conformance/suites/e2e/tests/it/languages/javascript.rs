@@ -60,7 +60,8 @@ async fn timers_fetch_and_abort_work_and_each_instance_has_its_own_randomness() 
     for _ in 0..2 {
         let kv = Kv::start(LIBRARIES).await.unwrap();
         kv.server.add_faults([rule("/stores/s/slow", HELD)]);
-        let (url, table) = (kv.server.url(), table(&kv.world).await);
+        let url = kv.server.url();
+        let table = table(&kv.world).await;
         let sink = format!("client = \"platform\"\nurl = \"{url}/stores/s\"\n");
         let config = config(&kv.world, kv.component(), &table, &url, &sink);
         let ended = kv.host_with(&config).unwrap().end(PATIENCE).await.unwrap();
@@ -96,7 +97,8 @@ async fn a_request_can_also_be_aborted_when_the_world_imports_http() {
 #[ignore = "needs the test components and their compilers"]
 async fn the_official_turbopuffer_client_writes_reads_and_retires() {
     let world = World::start().await.unwrap();
-    let (component, table) = (guest(LIBRARIES).unwrap(), table(&world).await);
+    let component = guest(LIBRARIES).unwrap();
+    let table = table(&world).await;
     let url = world.turbopuffer.url();
     let sink = format!("client = \"turbopuffer\"\nurl = \"{url}\"\n");
     let config = edited(
@@ -160,7 +162,10 @@ async fn a_request_for_each_row_stays_within_the_limits_and_leaks_no_handles() {
     host.terminate().unwrap();
     let output = host.end(PATIENCE).await.unwrap().assert_clean();
     let expected = [format!("rows={rows} "), "retries=0 ".to_owned()];
-    assert!(expected.iter().all(|it| output.contains(it)), "{output}");
+    assert!(
+        expected.iter().all(|text| output.contains(text)),
+        "{output}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -217,7 +222,8 @@ async fn the_host_signs_the_requests_of_aws_clients() {
         header: ("content-type", "application/xml"),
         body: list,
     }]);
-    let (component, table) = (guest(LIBRARIES).unwrap(), table(&world).await);
+    let component = guest(LIBRARIES).unwrap();
+    let table = table(&world).await;
     let url = receiver.url();
     std::fs::write(world.file("key"), "an-invented-key").unwrap();
     let key = json!(world.file("key"));
@@ -263,7 +269,8 @@ async fn the_failures_of_fetch_become_errors_of_the_contract() {
     ] {
         let kv = Kv::start(MINIMAL).await.unwrap();
         kv.server.add_faults([rule("/stores", fault)]);
-        let (url, table) = (kv.server.url(), table(&kv.world).await);
+        let url = kv.server.url();
+        let table = table(&kv.world).await;
         let sink = format!("url = \"{url}/stores/s\"\n");
         let granted = format!("{url}{granted_path}");
         let config = config(&kv.world, kv.component(), &table, &granted, &sink);
@@ -273,7 +280,8 @@ async fn the_failures_of_fetch_become_errors_of_the_contract() {
             ended.assert(1, &["error[sink-permanent]", code]);
         } else {
             let says = [code, "trying again", "sink-retryable"];
-            let is_retried = async |host: &Host| says.iter().all(|it| host.output().contains(it));
+            let is_retried =
+                async |host: &Host| says.iter().all(|text| host.output().contains(text));
             host.until("a retry", is_retried).await;
         }
     }
@@ -286,7 +294,8 @@ async fn slow_a_component_built_with_the_defaults_of_componentize_js_runs() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../..");
     let fixture = root.join("conformance/fixtures/guests/plain-javascript");
     // The tool does not follow symbolic links.
-    let (wit, component) = (kv.world.file("wit"), kv.world.file("plain.wasm"));
+    let wit = kv.world.file("wit");
+    let component = kv.world.file("plain.wasm");
     let mut copy = Command::new("cp");
     let copied = copy.arg("-RL").arg(fixture.join("wit")).arg(&wit).status();
     assert!(copied.unwrap().success());
@@ -296,7 +305,8 @@ async fn slow_a_component_built_with_the_defaults_of_componentize_js_runs() {
     let built = tool.arg("--out").arg(&component).output().unwrap();
     assert!(built.status.success(), "{built:?}");
 
-    let (url, table) = (kv.server.url(), table(&kv.world).await);
+    let url = kv.server.url();
+    let table = table(&kv.world).await;
     let sink = format!("url = \"{url}/stores/s\"\n");
     let config = config(&kv.world, &component, &table, &url, &sink);
     let mut host = spawn(&kv.world, &component, &config, "run");

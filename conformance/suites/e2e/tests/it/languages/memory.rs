@@ -70,7 +70,9 @@ fn host(kv: &Kv, table: &Table, renew_above: usize) -> Host {
 
 /// Inserts new rows, and changes and deletes others.
 async fn change(kv: &Kv, table: &Table, k: u32, v: &str) {
-    let (t, kept, before) = (&table.name, k + 1000, k - 1);
+    let t = &table.name;
+    let kept = k + 1000;
+    let before = k - 1;
     let insert = format!("INSERT INTO {t} VALUES ({k}, '{v}'), ({kept}, '{v}')");
     let update = format!("UPDATE {t} SET v = 'changed' WHERE k = {k}");
     let delete = format!("DELETE FROM {t} WHERE k = {before}");

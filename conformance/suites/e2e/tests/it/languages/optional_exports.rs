@@ -81,7 +81,8 @@ async fn maintenance_gets_the_committed_frontier_in_each_sdk() {
         let insert = format!("INSERT INTO {} VALUES (1)", table.name);
         kv.world.sql(&[&insert]).await.unwrap();
         let before = kv.world.now(&table).await.unwrap();
-        let (url, sink) = (kv.server.url(), "in = \"\"\ntrouble = \"maintenance\"\n");
+        let url = kv.server.url();
+        let sink = "in = \"\"\ntrouble = \"maintenance\"\n";
         let config = kv.world.config_for(kv.component(), &table, &url, sink);
         let often = "[commit]\nmaintenance_interval = \"1s\"";
         let config = edited(&config.unwrap(), "[commit]", often);

@@ -340,10 +340,8 @@ async fn verifies_and_retires(project: &Path) {
     };
     host.until("a commit", async |_| is_committed()).await;
     host.kill_9().unwrap();
-    let (component, config) = (
-        project.join("my-sink.wasm"),
-        world.file("mz-wasm-sink.toml"),
-    );
+    let component = project.join("my-sink.wasm");
+    let config = world.file("mz-wasm-sink.toml");
     for (command, says) in [("verify", "items"), ("retire --yes", "keys items/*")] {
         let mut arguments: Vec<_> = command.split(' ').map(OsStr::new).collect();
         arguments.extend([component.as_ref(), OsStr::new("--config"), config.as_ref()]);

@@ -41,7 +41,12 @@ async fn slow_python_vendor_clients_deliver_rows_and_their_errors_are_classified
         server.respond_with(None);
         host.until_logged("maybe-sent").await;
         server.respond_with(Some(200));
-        let is_delivered = |row| server.requests().iter().any(|it| it.contains(row));
+        let is_delivered = |row| {
+            server
+                .requests()
+                .iter()
+                .any(|request| request.contains(row))
+        };
         host.until("the first row", async |_| is_delivered("canary-row"))
             .await;
         // The second batch is sent only after the first has committed.
@@ -67,7 +72,8 @@ fn build() -> PathBuf {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../..");
     let project = root.join("conformance/fixtures/guests/vendors-python");
     let folder = e2e::projects("python").unwrap().join("vendors");
-    let (python, component) = (folder.join("bin/python"), folder.join("vendors.wasm"));
+    let python = folder.join("bin/python");
+    let component = folder.join("vendors.wasm");
     let run = |command: &mut Command| {
         let done = command.current_dir(&project).output().unwrap();
         let stderr = String::from_utf8_lossy(&done.stderr).into_owned();
@@ -98,7 +104,9 @@ impl Run {
         let world = World::start().await.unwrap();
         let table = world.table(&[("k", "int"), ("v", "text")]).await.unwrap();
         let server = Server::start(&world.file("ca.pem"));
-        let (url, materialize, object) = (&server.url, world.url(), &table.name);
+        let url = &server.url;
+        let materialize = world.url();
+        let object = &table.name;
         let cache = json!(e2e::cache(component).unwrap());
         let config = format!(
             r#"sink_id = "e2e"
@@ -202,7 +210,8 @@ impl Server {
 }
 
 fn serve(stream: StreamOwned<ServerConnection, TcpStream>, state: &Mutex<State>) -> io::Result<()> {
-    let (mut stream, mut request) = (BufReader::new(stream), String::new());
+    let mut stream = BufReader::new(stream);
+    let mut request = String::new();
     while stream.read_line(&mut request)? > 2 {}
     let mut lines = request.lines();
     let length = lines.find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());

@@ -81,7 +81,8 @@ impl Project {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the test components and their compilers"]
 async fn the_rest_sink_passes_unless_it_misspells_a_column_or_rounds_jsonb() {
-    let (project, source) = (Project::new("typescript").await, block("ts", 0));
+    let project = Project::new("typescript").await;
+    let source = block("ts", 0);
     project
         .test(
             &edited(source, "values.id", "values.di"),
@@ -106,7 +107,8 @@ async fn the_rest_sink_passes_unless_it_misspells_a_column_or_rounds_jsonb() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the test components and their compilers"]
 async fn slow_both_sinks_pass_and_fail_without_a_status_check_or_an_await() {
-    let (rest, chat) = (block("ts", 0), block("ts", 1));
+    let rest = block("ts", 0);
+    let chat = block("ts", 1);
     for (options, source, unchecked, unawaited) in [
         (
             "typescript",

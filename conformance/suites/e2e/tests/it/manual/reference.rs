@@ -85,11 +85,18 @@ fn help_block(entries: &[String]) -> String {
 /// Removes the lists of subcommands, which repeat their descriptions, and returns them as links.
 fn take_subcommands(command: &str, entries: &mut Vec<String>) -> Vec<String> {
     let mut lists = Vec::new();
-    while let Some(start) = entries.iter().position(|it| it.ends_with("Commands:")) {
+    while let Some(start) = entries
+        .iter()
+        .position(|entry| entry.ends_with("Commands:"))
+    {
         let heading = entries.remove(start);
-        let count = entries[start..].iter().take_while(|it| it.starts_with(' '));
+        let count = entries[start..]
+            .iter()
+            .take_while(|line| line.starts_with(' '));
         let listed: Vec<_> = entries.drain(start..start + count.count()).collect();
-        let names = listed.iter().filter_map(|it| it.split_whitespace().next());
+        let names = listed
+            .iter()
+            .filter_map(|line| line.split_whitespace().next());
         let links: Vec<_> = names
             .filter(|name| *name != "help")
             .map(|name| format!("[`{name}`](#{}-{name})", command.replace(' ', "-")))

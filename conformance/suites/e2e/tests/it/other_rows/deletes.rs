@@ -154,7 +154,8 @@ async fn an_earlier_comparison_supersedes_no_dead_letter_after_the_import_of_an_
 async fn a_missing_or_outdated_ledger_proves_nothing() {
     for has_backup in [false, true] {
         let fixture = Fixture::new(Quirks::default()).await;
-        let (ledger, backup) = (fixture.world.file("ledger"), fixture.world.file("backup"));
+        let ledger = fixture.world.file("ledger");
+        let backup = fixture.world.file("backup");
         fixture.run(KEEP).await.assert_clean();
         std::fs::copy(&ledger, &backup).unwrap();
         fixture.sql("DELETE FROM t WHERE k = 'a'").await;

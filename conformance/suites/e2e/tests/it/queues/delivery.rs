@@ -32,7 +32,7 @@ async fn any_key_and_character_arrives_unchanged_and_a_key_keeps_its_group() {
         for key in texts.map(Some).into_iter().chain([None]) {
             let own = messages
                 .iter()
-                .filter(|it| event(it)["row"]["k"] == json!(key));
+                .filter(|message| event(message)["row"]["k"] == json!(key));
             let [put, delete] = own.collect::<Vec<_>>()[..] else {
                 panic!("{target:?}: {key:?} has other messages\n{}", host.output());
             };
@@ -64,14 +64,14 @@ async fn equal_rows_of_two_views_and_two_sinks_are_not_duplicates() {
         let events = site.events();
         let mut rows: Vec<_> = events
             .iter()
-            .map(|it| json!([it["view"], it["row"]["v"]]).to_string())
+            .map(|event| json!([event["view"], event["row"]["v"]]).to_string())
             .collect();
         rows.sort();
         let expected = [["a", "x"], ["a", "x"], ["a", "y"], ["a", "y"], ["b", "x"]];
-        assert_eq!(rows, expected.map(|it| json!(it).to_string()));
+        assert_eq!(rows, expected.map(|row| json!(row).to_string()));
         let keys: BTreeSet<_> = events
             .iter()
-            .map(|it| it["idempotency_key"].as_str())
+            .map(|event| event["idempotency_key"].as_str())
             .collect();
         assert_eq!(keys.len(), 5);
     }
@@ -146,7 +146,8 @@ async fn init_and_check_send_nothing_and_retire_leaves_the_messages() {
     for target in [FIFO, TOPIC] {
         let site = Site::new(target).await;
         site.sql("INSERT INTO a VALUES ('1', 'x')").await;
-        let (sink, url) = (site.service.sink(), site.server.create(site.queue));
+        let sink = site.service.sink();
+        let url = site.server.create(site.queue);
         let init = site
             .command(&format!("init {sink} --from a --key k --to {url}"))
             .await;

@@ -24,7 +24,8 @@ async fn populated(target: (Service, &'static str)) -> Site {
 
 /// Checks that each key has the versions up to `last` in order, and returns the number of repeats.
 fn assert_history(site: &Site, last: u64) -> usize {
-    let (mut seen, mut repeats) = (BTreeSet::new(), 0);
+    let mut seen = BTreeSet::new();
+    let mut repeats = 0;
     let mut versions = BTreeMap::<_, Vec<u64>>::new();
     for event in site.events() {
         if seen.insert(event["idempotency_key"].to_string()) {
@@ -61,7 +62,9 @@ async fn only_unconfirmed_messages_are_sent_again_and_each_key_stays_in_order() 
     for target in [FIFO, STANDARD, TOPIC] {
         let site = populated(target).await;
         let mut host = site.run("one").await;
-        let (mut version, mut repeats, mut injected) = (0, 0, 0);
+        let mut version = 0;
+        let mut repeats = 0;
+        let mut injected = 0;
         for (fault, is_stored) in &faults {
             if target == TOPIC && fault.get("items").is_some() {
                 continue;
@@ -81,7 +84,10 @@ async fn only_unconfirmed_messages_are_sent_again_and_each_key_stays_in_order() 
         }
         stop(host).await;
         let requests = site.server.requests();
-        assert_eq!(requests.iter().filter(|it| it.faulted).count(), injected);
+        assert_eq!(
+            requests.iter().filter(|request| request.faulted).count(),
+            injected
+        );
         assert_eq!(
             site.messages().len() as u64 == 12 * (version + 1),
             target == FIFO
@@ -106,7 +112,10 @@ async fn after_a_crash_a_repeat_is_identical_and_a_fifo_queue_drops_it() {
 
         assert!(assert_history(&site, 2) > 0);
         let messages = site.messages();
-        let distinct: BTreeSet<_> = messages.iter().map(|it| (&it.body, &it.group)).collect();
+        let distinct: BTreeSet<_> = messages
+            .iter()
+            .map(|message| (&message.body, &message.group))
+            .collect();
         assert_eq!(distinct.len(), 36);
         assert_eq!(messages.len() == 36, target == FIFO);
     }

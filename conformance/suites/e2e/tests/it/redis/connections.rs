@@ -47,7 +47,8 @@ async fn the_printed_acl_is_enough_for_every_command_on_each_topology() {
 async fn tls_with_a_private_authority_and_a_client_certificate() {
     let mut redis = Redis::start().await.unwrap();
     let identity = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
-    let (certificate, key) = (redis.world.file("tls.crt"), redis.world.file("tls.key"));
+    let certificate = redis.world.file("tls.crt");
+    let key = redis.world.file("tls.key");
     std::fs::write(&certificate, identity.cert.pem()).unwrap();
     std::fs::write(&key, identity.signing_key.serialize_pem()).unwrap();
     let files = format!(
@@ -56,10 +57,8 @@ async fn tls_with_a_private_authority_and_a_client_certificate() {
         key.display()
     );
     redis.nodes[0] = Server::start(&["tls-port {port}", &files]).await.unwrap();
-    let (table, port) = (
-        filled(&redis, 3).await,
-        redis.nodes[0].setting("tls-port").await.unwrap(),
-    );
+    let table = filled(&redis, 3).await;
+    let port = redis.nodes[0].setting("tls-port").await.unwrap();
     let config = |lines: &str| {
         edited(
             &redis.config(&[&table]),
@@ -159,7 +158,8 @@ async fn an_announced_ip_address_may_have_a_certificate_for_the_configured_host(
 #[ignore = "needs Redis"]
 async fn check_explains_eviction_logins_and_replicas() {
     let redis = Redis::start().await.unwrap();
-    let (node, config) = (&redis.nodes[0], redis.config(&[&filled(&redis, 1).await]));
+    let node = &redis.nodes[0];
+    let config = redis.config(&[&filled(&redis, 1).await]);
     node.cli(&[
         "CONFIG",
         "SET",
@@ -243,7 +243,8 @@ async fn a_reply_above_the_budget_is_refused_and_verify_reads_smaller_pages() {
 #[ignore = "needs Redis"]
 async fn both_sinks_run_from_flags_alone() {
     let redis = Redis::start().await.unwrap();
-    let (table, node) = (filled(&redis, 2).await, &redis.nodes[0]);
+    let table = filled(&redis, 2).await;
+    let node = &redis.nodes[0];
     for (sink, read, expected) in [
         (
             "redis",

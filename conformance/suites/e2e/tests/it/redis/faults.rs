@@ -56,7 +56,8 @@ async fn a_flushed_or_restarted_server_is_refilled_and_a_full_one_is_waited_for(
 #[ignore = "needs Redis"]
 async fn a_script_that_fails_halfway_commits_nothing_and_the_next_start_repairs_it() {
     let redis = Redis::start().await.unwrap();
-    let (table, node) = (filled(&redis, 10).await, &redis.nodes[0]);
+    let table = filled(&redis, 10).await;
+    let node = &redis.nodes[0];
     let config = redis.config(&[&table]);
     let mut host = redis.spawn("run", &config).unwrap();
     redis.caught_up(&table, &mut host).await.unwrap();
@@ -156,20 +157,17 @@ async fn a_cluster_is_fenced_resharded_refilled_and_retired() {
     redis.caught_up(&table, &mut host).await.unwrap();
 
     // While a slot is moved, its keys are answered with ASK, and afterwards with MOVED.
-    let (from, to) = (&redis.nodes[0], &redis.nodes[1]);
+    let from = &redis.nodes[0];
+    let to = &redis.nodes[1];
     let key = from
         .query::<Vec<String>>(&["KEYS", &format!("{}:*", table.name)])
         .await
         .unwrap()
         .remove(0);
-    let (slot, k) = (
-        from.cli(&["CLUSTER", "KEYSLOT", &key]).await.unwrap(),
-        key.rsplit(':').next().unwrap(),
-    );
-    let (from_id, to_id) = (
-        from.cli(&["CLUSTER", "MYID"]).await.unwrap(),
-        to.cli(&["CLUSTER", "MYID"]).await.unwrap(),
-    );
+    let slot = from.cli(&["CLUSTER", "KEYSLOT", &key]).await.unwrap();
+    let k = key.rsplit(':').next().unwrap();
+    let from_id = from.cli(&["CLUSTER", "MYID"]).await.unwrap();
+    let to_id = to.cli(&["CLUSTER", "MYID"]).await.unwrap();
     to.cli(&["CLUSTER", "SETSLOT", &slot, "IMPORTING", &from_id])
         .await
         .unwrap();
@@ -261,7 +259,8 @@ async fn a_cluster_failover_in_the_middle_of_a_batch_leaves_no_stale_key() {
             others.push(index);
         }
     }
-    let (failing, paused) = (&redis.nodes[others[0]], &redis.nodes[others[1]]);
+    let failing = &redis.nodes[others[0]];
+    let paused = &redis.nodes[others[1]];
     let replica = Server::cluster_replica(&redis.nodes, failing)
         .await
         .unwrap();

@@ -103,7 +103,8 @@ async fn rows_are_plain_strings_and_hashes_that_verify_reads_back() {
 #[ignore = "needs Redis"]
 async fn only_its_own_keys_are_repaired_swept_moved_and_retired() {
     let redis = Redis::start().await.unwrap();
-    let (table, node) = (filled(&redis, 2500).await, &redis.nodes[0]);
+    let table = filled(&redis, 2500).await;
+    let node = &redis.nodes[0];
     let foreign = ["member:x", "user:07", "user:1:sessions", "users"];
     for key in foreign.into_iter().chain(["user:9999"]) {
         node.cli(&["SET", key, CANARY]).await.unwrap();
@@ -189,7 +190,8 @@ async fn only_its_own_keys_are_repaired_swept_moved_and_retired() {
 #[ignore = "needs Redis"]
 async fn a_removed_view_loses_its_keys_and_the_other_keeps_them() {
     let redis = Redis::start().await.unwrap();
-    let (kept, removed) = (filled(&redis, 3).await, filled(&redis, 3).await);
+    let kept = filled(&redis, 3).await;
+    let removed = filled(&redis, 3).await;
     let follow = |tables: &[_]| {
         format!(
             "source.on_schema_change = 'follow'\n{}",
@@ -212,7 +214,8 @@ async fn a_removed_view_loses_its_keys_and_the_other_keeps_them() {
 #[ignore = "needs Redis"]
 async fn settings_under_which_keys_could_collide_are_refused() {
     let redis = Redis::start().await.unwrap();
-    let (a, b) = (filled(&redis, 1).await, filled(&redis, 1).await);
+    let a = filled(&redis, 1).await;
+    let b = filled(&redis, 1).await;
     for (settings, expected) in [
         ("views.$a.key = 'u:{v}'", "must name each key column once"),
         ("views.$a.key = 'u'", "must name each key column once"),

@@ -10,7 +10,8 @@ use super::{contains, filled, sql};
 #[ignore = "needs Redis"]
 async fn of_two_sinks_that_start_together_on_an_empty_server_one_stops() {
     let redis = Redis::start().await.unwrap();
-    let (table, node) = (filled(&redis, 1).await, &redis.nodes[0]);
+    let table = filled(&redis, 1).await;
+    let node = &redis.nodes[0];
     sql(&redis, &table, "DELETE FROM $t").await;
     let sinks = ["eu", "us"].map(|id| Sink::cache(&redis, id, &table, "user:{k}"));
     node.cli(&["CLIENT", "PAUSE", "600000", "WRITE"])
@@ -102,7 +103,8 @@ async fn tenants_and_streams_are_never_taken_over() {
 }
 
 async fn takeover(redis: &Redis) {
-    let (small, large) = (filled(redis, 2).await, filled(redis, 3).await);
+    let small = filled(redis, 2).await;
+    let large = filled(redis, 3).await;
     let old = Sink::cache(redis, "acme.old", &small, "user:{k}").replacing();
     let new = Sink::cache(redis, "acme.new", &large, "user:{k}");
     let running = old.start().await;
@@ -148,7 +150,8 @@ async fn a_sink_is_displaced_in_every_slot_of_a_cluster() {
 #[ignore = "needs Redis"]
 async fn an_operator_hands_keys_back() {
     let redis = Redis::start().await.unwrap();
-    let (small, large) = (filled(&redis, 2).await, filled(&redis, 3).await);
+    let small = filled(&redis, 2).await;
+    let large = filled(&redis, 3).await;
     let old = Sink::cache(&redis, "acme.users", &small, "user:{k}").replacing();
     let new = Sink::cache(&redis, "operator", &large, "user:{k}").replacing();
     drop(old.start().await);
@@ -201,7 +204,8 @@ async fn of_two_released_sinks_on_one_template_the_later_resumes_without_a_snaps
 #[ignore = "needs Redis"]
 async fn serve_does_not_bring_back_a_retired_sink() {
     let redis = Redis::start().await.unwrap();
-    let (world, table) = (&redis.world, filled(&redis, 2).await);
+    let world = &redis.world;
+    let table = filled(&redis, 2).await;
     let tenant = format!(
         "objects = ['materialize.public.*']\nmaterialize.url = '{}'\ncapabilities.redis.main.url = '{}'",
         world.url(),
@@ -239,7 +243,8 @@ async fn serve_does_not_bring_back_a_retired_sink() {
 async fn check_and_run_report_the_foreign_keys_of_every_view() {
     let redis = Redis::start().await.unwrap();
     let tables = [filled(&redis, 1).await, filled(&redis, 1).await];
-    let (first, second) = (&tables[0].name, &tables[1].name);
+    let first = &tables[0].name;
+    let second = &tables[1].name;
     let config = redis.config(&[&tables[0], &tables[1]])
         + &format!("views.{first}.key = 'a:{{k}}'\nviews.{second}.key = 'b:{{k}}'");
     cli(&redis, &["MSET", "a:7", "mine", "b:7", "mine"]).await;

@@ -17,7 +17,8 @@ async fn withhold(listener: TcpListener, port: u16) -> (TcpStream, String) {
     let (mut client, _) = listener.accept().await.unwrap();
     let mut server = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
     let mut request = Vec::with_capacity(1 << 20);
-    let (mut reply, mut withheld) = (Vec::new(), String::new());
+    let mut reply = Vec::new();
+    let mut withheld = String::new();
     // The first value may have been relayed in part.
     while withheld.matches("stale").count() < IN_FLIGHT * 1000 - 1 || !withheld.ends_with("}\r\n") {
         let read = tokio::select! {
@@ -48,7 +49,8 @@ async fn withhold(listener: TcpListener, port: u16) -> (TcpStream, String) {
 #[ignore = "needs Redis"]
 async fn the_delayed_pieces_of_a_killed_worker_change_nothing() {
     let redis = Redis::start().await.unwrap();
-    let (table, node) = (filled(&redis, ROWS).await, &redis.nodes[0]);
+    let table = filled(&redis, ROWS).await;
+    let node = &redis.nodes[0];
     let config = redis.config(&[&table]);
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("redis://{}", listener.local_addr().unwrap());
@@ -80,7 +82,8 @@ async fn the_delayed_pieces_of_a_killed_worker_change_nothing() {
 #[ignore = "needs Redis"]
 async fn a_piece_that_fails_halfway_prevents_the_commit_although_later_ones_succeed() {
     let redis = Redis::start().await.unwrap();
-    let (table, node) = (filled(&redis, ROWS).await, &redis.nodes[0]);
+    let table = filled(&redis, ROWS).await;
+    let node = &redis.nodes[0];
     // Only the piece with this rejected row deletes a key.
     let large = format!("UPDATE $t SET v = '{}' WHERE k = 2500", "x".repeat(200));
     sql(&redis, &table, &large).await;

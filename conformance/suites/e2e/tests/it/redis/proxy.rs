@@ -11,7 +11,8 @@ use super::{contains, filled, sql};
 async fn both_sinks_write_by_slot_with_the_printed_acl() {
     let redis = Redis::start().await.unwrap();
     let proxy = ShardingProxy::start(&redis.nodes[0]).await.unwrap();
-    let (direct, proxied) = (redis.nodes[0].url(), proxy.url());
+    let direct = redis.nodes[0].url();
+    let proxied = proxy.url();
     let table = redis
         .world
         .table(&[("k", "text"), ("v", "text")])
@@ -26,7 +27,8 @@ async fn both_sinks_write_by_slot_with_the_printed_acl() {
     let cache = cache.with_printed_acl().await;
     let log = Sink::stream(&redis, "log", &table, "events").edited(&direct, &proxied);
     let log = log.with_printed_acl().await;
-    let (mut cache_host, mut log_host) = (cache.start().await, log.start().await);
+    let mut cache_host = cache.start().await;
+    let mut log_host = log.start().await;
     sql(&redis, &table, "DELETE FROM $t WHERE k = '{a}{b}'").await;
     cache.committed(&mut cache_host).await;
     log.committed(&mut log_host).await;

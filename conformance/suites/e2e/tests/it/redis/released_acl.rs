@@ -89,17 +89,17 @@ async fn a_cache_claims_refills_and_retires_next_to_a_hidden_sink() {
 #[ignore = "needs Redis"]
 async fn of_sinks_that_are_empty_at_first_only_the_first_with_a_row_continues() {
     let redis = Redis::start().await.unwrap();
-    let (first, later) = (filled(&redis, 1).await, filled(&redis, 1).await);
+    let first = filled(&redis, 1).await;
+    let later = filled(&redis, 1).await;
     for table in [&first, &later] {
         sql(&redis, table, "DELETE FROM $t").await;
     }
     let sighted = Sink::cache(&redis, "sighted", &later, "user:{k}");
-    let (winner, blind) = (
-        cache(&redis, "eu", &first).await,
-        cache(&redis, "us", &later).await,
-    );
+    let winner = cache(&redis, "eu", &first).await;
+    let blind = cache(&redis, "us", &later).await;
     let sighted_host = sighted.start().await;
-    let (mut host, blind_host) = (winner.start().await, blind.start().await);
+    let mut host = winner.start().await;
+    let blind_host = blind.start().await;
     sql(&redis, &first, "INSERT INTO $t VALUES (1, 'first')").await;
     winner.committed(&mut host).await;
     sql(
@@ -122,7 +122,8 @@ async fn of_sinks_that_are_empty_at_first_only_the_first_with_a_row_continues() 
 #[ignore = "needs Redis"]
 async fn an_owner_without_keys_yields_to_a_newcomer_that_cannot_see_it() {
     let redis = Redis::start().await.unwrap();
-    let (first, later) = (filled(&redis, 1).await, filled(&redis, 2).await);
+    let first = filled(&redis, 1).await;
+    let later = filled(&redis, 2).await;
     let owner = Sink::cache(&redis, "owner", &first, "user:{k}")
         .with_printed_acl()
         .await;

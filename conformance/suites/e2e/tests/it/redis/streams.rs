@@ -20,7 +20,8 @@ async fn entries(redis: &Redis, stream: &str) -> Vec<BTreeMap<String, String>> {
 #[ignore = "needs Redis"]
 async fn each_change_is_one_entry_and_a_repeat_has_the_same_key() {
     let redis = Redis::start().await.unwrap();
-    let (table, node) = (filled(&redis, 1).await, &redis.nodes[0]);
+    let table = filled(&redis, 1).await;
+    let node = &redis.nodes[0];
     let config = edited(
         &redis.config(&[&table]),
         "builtin:redis",
@@ -84,7 +85,9 @@ async fn each_change_is_one_entry_and_a_repeat_has_the_same_key() {
     // `serve` offers every sink a store, which this one does not use.
     let offered = format!("{config}\n[checkpoint]\nstore = 'file:unused'\noptional = true\n");
     let status = redis.ends("status", &offered, 0).await.unwrap();
-    let location = status.lines().find_map(|it| it.strip_prefix("checkpoint "));
+    let location = status
+        .lines()
+        .find_map(|line| line.strip_prefix("checkpoint "));
     assert_eq!(location.map(str::trim), Some("in the target"), "{status}");
 
     // Sending the whole view again is the operator's decision.
@@ -206,7 +209,8 @@ async fn an_update_can_have_its_previous_row() {
 #[ignore = "needs Redis"]
 async fn the_first_snapshot_of_an_added_view_is_ignored_too() {
     let redis = Redis::start().await.unwrap();
-    let (first, added) = (filled(&redis, 1).await, filled(&redis, 1).await);
+    let first = filled(&redis, 1).await;
+    let added = filled(&redis, 1).await;
     let run = async |tables: &[&e2e::Table]| {
         let config = edited(
             &redis.config(tables),

@@ -29,7 +29,7 @@ impl Site {
         let shown = self.command(&format!("checkpoint show {sink}"), 0).await;
         shown
             .lines()
-            .find(|it| it.starts_with("epoch"))
+            .find(|line| line.starts_with("epoch"))
             .unwrap()
             .into()
     }
@@ -234,7 +234,8 @@ async fn overlapping_runs_wait_for_an_earlier_once() {
 #[ignore = "long-running"]
 async fn a_served_component_cannot_take_the_state_of_one_whose_checkpoint_is_elsewhere() {
     let mut site = Site::new().await;
-    let (hook, search) = (site.receiver.url(), site.world.turbopuffer.url());
+    let hook = site.receiver.url();
+    let search = site.world.turbopuffer.url();
     let tenant = format!(
         "objects = ['*']\nmaterialize.url = '{}'\ngrants.http = ['{hook}', '{search}']\n\
          secrets.turbopuffer_api_key = {{ env = 'TURBOPUFFER_API_KEY', hosts = ['{search}'] }}",
@@ -261,7 +262,8 @@ async fn a_served_component_cannot_take_the_state_of_one_whose_checkpoint_is_els
     };
     write("tenants/acme.toml", &tenant);
     write("serve.toml", &crate::serve::shared_cache("turbopuffer"));
-    let (serve, sink) = ("serve --config-dir .", "--config-dir . --sink acme/s");
+    let serve = "serve --config-dir .";
+    let sink = "--config-dir . --sink acme/s";
     webhook();
     site.stop(site.start(serve)).await;
     site.new_events();

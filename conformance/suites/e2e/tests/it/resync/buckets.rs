@@ -78,7 +78,8 @@ fn mutate(rows: &mut [Row], new_id: usize, random: &mut Random) {
 
 /// Runs two sinks through the same gaps. Only one of them takes the table for large.
 async fn matches_a_full_resync(flags: &str) {
-    let (site, mut random) = (Site::new().await, Random::new());
+    let site = Site::new().await;
+    let mut random = Random::new();
     let columns = TYPES
         .iter()
         .zip(0..)
@@ -99,7 +100,7 @@ async fn matches_a_full_resync(flags: &str) {
         let log = site.command(&line, 0).await;
         let events = site.receiver.take_received().into_iter().map(|request| {
             let event: Value = serde_json::from_slice(&request.body).unwrap();
-            json!(["op", "count", "row", "before", "after", "resync"].map(|it| &event[it]))
+            json!(["op", "count", "row", "before", "after", "resync"].map(|field| &event[field]))
                 .to_string()
         });
         let mut events: Vec<_> = events.collect();
@@ -172,8 +173,10 @@ async fn a_gap_takes_three_scans_and_a_swap_compares_the_new_object() {
         .await;
     assert_eq!(site.new_events(), GAP);
     let mut scans = site.control.statements().split_off(earlier);
-    scans.retain(|it| {
-        it.contains("[u") && !it.contains("SNAPSHOT = false") && !it.starts_with("EXPLAIN")
+    scans.retain(|statement| {
+        statement.contains("[u")
+            && !statement.contains("SNAPSHOT = false")
+            && !statement.starts_with("EXPLAIN")
     });
     assert!(
         scans.len() == 3 && scans[2].contains("get_bit"),

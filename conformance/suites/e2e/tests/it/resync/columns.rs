@@ -23,7 +23,8 @@ impl Site {
     }
 
     fn configure_table(&self, settings: &[&str]) {
-        let (url, settings) = (self.receiver.url(), settings.join("\n"));
+        let url = self.receiver.url();
+        let settings = settings.join("\n");
         let text = format!(
             "version = 2\nsink_id = 's'\ncomponent.file = 'builtin:webhook'\n\
              checkpoint.store = 'file:s.checkpoint'\nsource.object = 'data.blue'\nsource.key = ['k']\n\
@@ -45,12 +46,16 @@ impl Site {
     fn take_lines(&self) -> Vec<String> {
         let line = |body: &[u8]| {
             let event: Value = serde_json::from_slice(body).unwrap();
-            let (op, row) = (event["op"].as_str().unwrap(), &event["row"]);
-            let text = |name: &str| row[name].as_str().filter(|_| op == "put").unwrap_or("-");
+            let op = event["op"].as_str().unwrap();
+            let row = &event["row"];
+            let text = |name: &str| match row[name].as_str() {
+                Some(text) if op == "put" => text,
+                _ => "-",
+            };
             format!("{op} {} {} {}", row["k"], text("v"), text("c"))
         };
         let received = self.receiver.take_received();
-        let mut lines: Vec<_> = received.iter().map(|it| line(&it.body)).collect();
+        let mut lines: Vec<_> = received.iter().map(|request| line(&request.body)).collect();
         lines.sort();
         lines
     }

@@ -56,7 +56,10 @@ impl Site {
         let present = self.control.frontier(super::ORDERS).unwrap().unwrap();
         host.until("a commit", async |_| {
             let status = self.status().await;
-            status["frontier"].as_str().map(|it| it.parse().unwrap()) > Some(present)
+            status["frontier"]
+                .as_str()
+                .map(|frontier| frontier.parse().unwrap())
+                > Some(present)
         })
         .await;
     }
@@ -119,11 +122,11 @@ async fn only_the_undelivered_events_of_a_skipped_batch_are_dead_letters() {
             .lock()
             .unwrap()
             .iter()
-            .all(|it| replayed.contains(it))
+            .all(|event| replayed.contains(event))
     );
     let mut keys: Vec<_> = e2e::deliveries(&site.receiver).unwrap();
     keys.sort();
-    let keys: Vec<_> = keys.iter().map(|it| it.key).collect();
+    let keys: Vec<_> = keys.iter().map(|delivery| delivery.key).collect();
     assert_eq!(keys, Vec::from_iter((1..6).chain(10..50)));
 }
 
@@ -307,7 +310,7 @@ async fn an_event_that_is_too_large_or_keeps_failing_is_a_dead_letter_that_can_b
         );
         assert_eq!(replayed[0].1.matches("idempotency_key").count(), 1);
         let received = site.receiver.received();
-        let bodies: String = received.iter().map(|it| event(it).1).collect();
+        let bodies: String = received.iter().map(|request| event(request).1).collect();
         for k in 1..=5 {
             assert_eq!(
                 bodies.matches(&format!("\"k\":{k},")).count(),

@@ -11,7 +11,8 @@ async fn start(columns: &str, rows: &str) -> (Site, kv_sim::Server) {
     let store = kv_sim::Server::start(kv_sim::Options::default())
         .await
         .unwrap();
-    let (component, url) = (json!(e2e::guest("declared").unwrap()), store.url());
+    let component = json!(e2e::guest("declared").unwrap());
+    let url = store.url();
     let config = format!(
         "version = 2\nsink_id = 's'\ncomponent.file = {component}\ncheckpoint.store = 'file:s.checkpoint'\n\
          grants.http = ['{url}']\nsink.url = '{url}/stores/s'\nsource.object = '{ORDERS}'\n\

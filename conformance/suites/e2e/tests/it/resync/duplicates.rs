@@ -11,7 +11,8 @@ pub(super) const PAIRED: &str = "sink.event_format = 'before-after'";
 
 impl Site {
     pub(super) fn configure_webhook(&self, settings: &[&str]) {
-        let (url, settings) = (self.receiver.url(), settings.join("\n"));
+        let url = self.receiver.url();
+        let settings = settings.join("\n");
         let text = format!(
             "sink_id = 's'\ncomponent.file = 'builtin:webhook'\ncheckpoint.store = 'file:s.checkpoint'\n\
              source.object = '{ORDERS}'\nsource.key = ['k']\ngrants.http = ['{url}']\n\
@@ -53,13 +54,17 @@ impl Site {
         let describe = |event: Value| {
             let key = event["row"]["k"].as_i64().filter(|key| *key < 100)?;
             let before = event["before"]["v"].as_str().unwrap_or_default();
-            let after = event["row"]["v"].as_str().filter(|_| event["op"] == "put");
+            let after = if event["op"] == "put" {
+                event["row"]["v"].as_str()
+            } else {
+                None
+            };
             Some(format!("{key}:{before}>{}", after.unwrap_or("deleted")))
         };
         let received = self.receiver.take_received();
         let events = received
             .iter()
-            .map(|it| serde_json::from_slice(&it.body).unwrap());
+            .map(|request| serde_json::from_slice(&request.body).unwrap());
         let mut events: Vec<_> = events.filter_map(describe).collect();
         events.sort();
         let listed = self.command("dlq list --json", 0).await;
@@ -137,10 +142,8 @@ async fn a_duplicate_sends_no_delete_across_a_crash_a_snapshot_and_a_swap() {
 #[ignore = "needs PostgreSQL"]
 async fn streamed_snapshots_and_a_dead_letter_table_handle_duplicates_too() {
     for format in ["", PAIRED] {
-        let (site, database) = (
-            Site::new().await,
-            postgres_server::database().await.unwrap(),
-        );
+        let site = Site::new().await;
+        let database = postgres_server::database().await.unwrap();
         let rows: Vec<_> = (100..120)
             .map(|k| format!("({k}, '{}')", "x".repeat(500)))
             .collect();
@@ -234,7 +237,7 @@ async fn a_document_of_a_duplicated_key_follows_the_view_across_a_resync() {
     site.init_turbopuffer().await;
     site.insert_rows("(1, 'twin')").await;
     let expect = async |host: &mut Host, value: &str| {
-        let is_expected = |it: &Value| it["v"] == value;
+        let is_expected = |document: &Value| document["v"] == value;
         host.until("the document", async |_| {
             site.documents().await.iter().any(is_expected)
         })

@@ -21,7 +21,8 @@ struct Deployments {
 
 impl Deployments {
     async fn new(settings: &str, is_second_machine: bool) -> Self {
-        let (production, staging) = (Site::new().await, Site::new().await);
+        let production = Site::new().await;
+        let staging = Site::new().await;
         staging.control.set_environment_id(STAGING);
         staging.world.turbopuffer.set_api_keys(&["staging-key"]);
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();

@@ -82,7 +82,7 @@ async fn a_key_that_was_in_flight_at_a_kill_is_deleted_and_the_gap_is_visible() 
         deliveries(&site.receiver)
             .unwrap()
             .iter()
-            .any(|it| it.key == 8)
+            .any(|delivery| delivery.key == 8)
     };
     host.until("the event of key 8", has_eight).await;
     assert!(site.receiver.arrived() > before);
@@ -215,7 +215,7 @@ async fn a_rejected_row_is_one_dead_letter_and_no_resync_sends_it_again() {
         host.until("a commit", async |_| {
             let status = site.status().await;
             let frontier = status["frontier"].as_str().map(str::parse::<u64>);
-            frontier.is_some_and(|it| it.unwrap() > committed)
+            frontier.is_some_and(|frontier| frontier.unwrap() > committed)
         })
         .await;
         host.terminate().unwrap();

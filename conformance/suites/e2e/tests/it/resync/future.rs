@@ -25,7 +25,9 @@ impl Site {
             let text = self.command("checkpoint export", 0).await;
             let found: serde_json::Value =
                 serde_json::from_str(text.lines().last().unwrap()).unwrap();
-            let committed = found["frontier"].as_str().map(|it| it.parse().unwrap());
+            let committed = found["frontier"]
+                .as_str()
+                .map(|frontier| frontier.parse().unwrap());
             let view = &found["views"][0];
             ids.contains(&vec![view["id"].as_str().map(Into::into)])
                 && view["needs_snapshot"].is_null()

@@ -111,7 +111,8 @@ async fn a_row_that_a_command_has_written_is_deleted_after_a_gap() {
         let site = Site::with_turbopuffer().await;
         site.with_fixed_duplicate().await;
         let generation = site.status().await["generation"].to_string();
-        let (ledger, away) = (site.state_file("ledger").await, site.world.file("away"));
+        let ledger = site.state_file("ledger").await;
+        let away = site.world.file("away");
         if !has_ledger {
             fs::rename(&ledger, &away).unwrap();
         }

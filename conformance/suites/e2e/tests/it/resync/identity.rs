@@ -67,7 +67,8 @@ async fn a_running_sink_stops_when_its_url_leads_to_a_copy_of_its_environment() 
 #[ignore = "needs the test components"]
 async fn a_leased_sink_does_not_resume_into_another_target() {
     let site = Site::new().await;
-    let (url, component) = (site.receiver.url(), guest("minimal-rust").unwrap());
+    let url = site.receiver.url();
+    let component = guest("minimal-rust").unwrap();
     let config = format!(
         "sink_id = 's'\ncomponent.file = {component:?}\ncheckpoint.store = 'file:checkpoint'\n\
          grants.http = ['{url}']\nsink.url = '{url}/first'\nverify.on_start = false\n{FAST}\n\

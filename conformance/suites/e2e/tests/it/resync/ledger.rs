@@ -37,7 +37,8 @@ async fn without_ledger_and_history_a_sink_stops_and_each_choice_works() {
     site.init(&site.webhook(), "").await;
     site.stop(site.start("run")).await;
     site.new_events();
-    let (ledger, moved) = (site.file("ledger"), site.world.file("moved"));
+    let ledger = site.file("ledger");
+    let moved = site.world.file("moved");
     fs::rename(&ledger, &moved).unwrap();
     site.gap().await;
     let output = site.command("run", 3).await;

@@ -14,10 +14,8 @@ const DISCARD: &str = "dlq discard --all --yes";
 impl Site {
     /// Runs a webhook that has one dead letter, and reaches `postgres:state` through the proxy.
     async fn with_state_database(checkpoint: &str) -> (Self, Database<'static>, Proxy) {
-        let (site, database) = (
-            Self::new().await,
-            postgres_server::database().await.unwrap(),
-        );
+        let site = Self::new().await;
+        let database = postgres_server::database().await.unwrap();
         let server = database.cluster().address();
         let proxy = Proxy::start(server).await.unwrap();
         let url = database
@@ -84,7 +82,8 @@ async fn only_a_worker_moves_a_table_and_a_crash_then_loses_nothing() {
         "INSERT INTO mz_wasm_sink_ledgers",
     ] {
         let cut = Target::frontend('P').with(statement);
-        let (held, worker) = (proxy.on(cut, Action::Hold), site.start("run"));
+        let held = proxy.on(cut, Action::Hold);
+        let worker = site.start("run");
         tokio::time::timeout(PATIENCE, held.fired()).await.unwrap();
         worker.kill_9().unwrap();
         site.forget_records();
@@ -126,10 +125,8 @@ async fn a_store_that_cannot_be_read_does_not_make_a_new_sink() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs PostgreSQL"]
 async fn state_in_the_target_database_is_the_same_at_another_address() {
-    let (site, database) = (
-        Site::new().await,
-        postgres_server::database().await.unwrap(),
-    );
+    let site = Site::new().await;
+    let database = postgres_server::database().await.unwrap();
     let configure = |url: &str| {
         site.configure(&format!(
             "component.file = 'postgres'\ndead_letter.store = 'postgres:state'\n\
@@ -174,7 +171,8 @@ async fn a_copy_of_the_state_directory_is_independent_of_its_original() {
     site.init(&site.turbopuffer(), "").await;
     site.duplicate_key().await;
     site.command("run --once", 0).await;
-    let (original, copy) = (site.world.file("user-state"), site.world.file("copy"));
+    let original = site.world.file("user-state");
+    let copy = site.world.file("copy");
     assert!(
         Command::new("cp")
             .arg("-R")
@@ -256,7 +254,8 @@ async fn a_copied_directory_gets_what_a_release_has_written_to_its_original() {
         "\"unknown\"",
     );
     fs::write(record, released).unwrap();
-    let (original, copy) = (site.world.file("user-state"), site.world.file("copy"));
+    let original = site.world.file("user-state");
+    let copy = site.world.file("copy");
     let copied = Command::new("cp")
         .arg("-R")
         .args([&original, &copy])

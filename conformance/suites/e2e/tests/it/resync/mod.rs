@@ -156,7 +156,7 @@ impl Site {
         let files = std::fs::read_dir(&self.directory).unwrap();
         let mut paths = files.map(|file| file.unwrap().path());
         paths
-            .find(|it| it.extension().is_some_and(|it| it == extension))
+            .find(|path| path.extension().is_some_and(|found| found == extension))
             .unwrap()
     }
 
@@ -173,7 +173,10 @@ impl Site {
     fn new_events(&mut self) -> Vec<(i64, bool)> {
         let all = deliveries(&self.receiver).unwrap();
         let new = &all[std::mem::replace(&mut self.seen, all.len())..];
-        let mut keys: Vec<_> = new.iter().map(|it| (it.key, it.is_resync)).collect();
+        let mut keys: Vec<_> = new
+            .iter()
+            .map(|delivery| (delivery.key, delivery.is_resync))
+            .collect();
         keys.sort_unstable();
         keys
     }

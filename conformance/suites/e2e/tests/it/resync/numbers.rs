@@ -39,11 +39,13 @@ impl Api for Deletions {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the test components"]
 async fn leased_sinks_with_other_numbers_or_keys_leave_each_other_alone() {
-    let (site, deletions) = (Site::new().await, Arc::new(Deletions::default()));
+    let site = Site::new().await;
+    let deletions = Arc::new(Deletions::default());
     let server = Server::start(([127, 0, 0, 1], 0).into(), deletions.clone())
         .await
         .unwrap();
-    let (url, component) = (server.url(), guest("meilisearch").unwrap());
+    let url = server.url();
+    let component = guest("meilisearch").unwrap();
     e2e::cache(&component).unwrap();
     let command = async |line: &str, (id, table, key): (&str, u32, &str)| {
         site.configure(&format!(

@@ -90,7 +90,8 @@ async fn change(site: &Site, state: &str, deleted: u32) {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs MariaDB"]
 async fn mariadb_equals_the_view_after_kills_and_lost_history() {
-    let (site, port) = (orders(true).await, free_port().unwrap());
+    let site = orders(true).await;
+    let port = free_port().unwrap();
     let folder = site.directory.display();
     // The server ignores `--user` unless it runs as root.
     let options = format!(
@@ -161,7 +162,8 @@ async fn mariadb_equals_the_view_after_kills_and_lost_history() {
     change(&site, "z", 3).await;
     let present = site.control.frontier(ORDERS).unwrap().unwrap() - 1;
     site.control.compact(ORDERS, present).unwrap();
-    let (mut first, mut second) = (start(), start());
+    let mut first = start();
+    let mut second = start();
     equals("1z,4x").await;
     change(&site, "w", 4).await;
     let either = async {
@@ -181,14 +183,16 @@ async fn mariadb_equals_the_view_after_kills_and_lost_history() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs NATS"]
 async fn nats_gets_the_deletes_and_no_unchanged_rows_after_kills_and_lost_history() {
-    let (site, port) = (orders(false).await, free_port().unwrap());
+    let site = orders(false).await;
+    let port = free_port().unwrap();
     let options = format!(
         "--jetstream -a 127.0.0.1 -p {port} --store_dir {}",
         site.directory.display()
     );
     let mut server = command("/usr/sbin/nats-server", &options);
     let mut running = listening(&mut server, port).await;
-    let (url, http_port) = (format!("nats://127.0.0.1:{port}"), free_port().unwrap());
+    let url = format!("nats://127.0.0.1:{port}");
+    let http_port = free_port().unwrap();
     let mut gateway = python(&site, &["nats_gateway.py", &url, &http_port.to_string()]);
     let mut forwarding = listening(gateway.stderr(Stdio::null()), http_port).await;
     let events = async || -> Vec<Value> {

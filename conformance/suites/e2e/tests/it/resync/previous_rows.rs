@@ -19,7 +19,7 @@ impl Site {
     fn take_events(&self) -> Vec<Value> {
         let received = self.receiver.take_received().into_iter();
         received
-            .map(|it| serde_json::from_slice(&it.body).unwrap())
+            .map(|request| serde_json::from_slice(&request.body).unwrap())
             .collect()
     }
 
@@ -36,7 +36,8 @@ impl Site {
 fn summary(events: &[Value]) -> Vec<String> {
     let line = |event: &Value| {
         let value = |name: &str| event[name]["v"].as_str().unwrap_or("-");
-        let (key, kind) = (&event["row"]["k"], event["kind"].as_str().unwrap());
+        let key = &event["row"]["k"];
+        let kind = event["kind"].as_str().unwrap();
         format!("{key} {kind} {} {}", value("before"), value("after"))
     };
     let mut lines: Vec<_> = events.iter().map(line).collect();
@@ -105,7 +106,7 @@ async fn previous_rows_survive_a_crash_a_resync_a_swap_and_a_replay() {
     ];
     assert_eq!(summary(&events), expected);
     let first_attempt = in_flight.lock().unwrap().pop_first().unwrap().0;
-    let repeat = events.iter().find(|it| it["row"]["k"] == 1).unwrap();
+    let repeat = events.iter().find(|event| event["row"]["k"] == 1).unwrap();
     assert_eq!(repeat["idempotency_key"], first_attempt);
     assert_eq!(repeat["changed"], json!(["v"]));
 
@@ -139,7 +140,7 @@ async fn previous_rows_survive_a_crash_a_resync_a_swap_and_a_replay() {
         .await;
     let events = site.await_events(&mut host, 5).await;
     assert_eq!(summary(&events)[3..], ["5 update e e", "6 delete f -"]);
-    for event in events.iter().filter(|it| it["kind"] == "update") {
+    for event in events.iter().filter(|event| event["kind"] == "update") {
         let added = |row: &str| &event[row]["added"];
         assert_eq!(json!([added("before"), added("after")]), json!([null, 1]));
         assert_eq!(event["changed"], json!(["added"]));
@@ -287,7 +288,7 @@ async fn snapshots_resyncs_and_timestamps_may_exceed_the_memory_limit() {
     let expect = |kind: &str, before: Option<&str>| {
         let batches = site.take_events();
         let mut keys = Vec::new();
-        for event in batches.iter().flat_map(|it| it.as_array().unwrap()) {
+        for event in batches.iter().flat_map(|batch| batch.as_array().unwrap()) {
             let key = event["after"]["k"].as_u64().unwrap();
             let before = before.map(|letter| json!({ "k": key, "v": value(letter) }));
             assert_eq!(
@@ -351,8 +352,8 @@ async fn a_running_sink_changes_its_format_with_a_snapshot() {
     site.sql(&["DELETE FROM data.blue WHERE k = 3"]).await;
     site.command("resnapshot --yes", 0).await;
     let events = site.await_events(&mut site.start("run"), 4).await;
-    let deletes = events.iter().filter(|it| it["op"] == "delete");
-    assert_eq!(Vec::from_iter(deletes.map(|it| &it["row"]["k"])), [3]);
+    let deletes = events.iter().filter(|event| event["op"] == "delete");
+    assert_eq!(Vec::from_iter(deletes.map(|event| &event["row"]["k"])), [3]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -394,8 +395,11 @@ for content_type, body in json.loads(os.environ['REQUESTS']):
     host.until("two events", async |_| site.receiver.received().len() == 2)
         .await;
     let received = site.receiver.received();
-    let request = |it: &event_receiver::Received| {
-        json!([it.header("content-type"), String::from_utf8_lossy(&it.body)])
+    let request = |request: &event_receiver::Received| {
+        json!([
+            request.header("content-type"),
+            String::from_utf8_lossy(&request.body)
+        ])
     };
     let requests = Value::from_iter(received.iter().map(request)).to_string();
     let output = Language::Python.run(PROGRAM, &[("REQUESTS", &requests)]);

@@ -83,11 +83,11 @@ impl Site {
     fn take_operations(&self) -> Vec<String> {
         let line = |body: &[u8]| {
             let event: Value = serde_json::from_slice(body).unwrap();
-            let [op, key] = [&event["op"], &event["row"]["k"]].map(|it| it.as_str().unwrap());
+            let [op, key] = [&event["op"], &event["row"]["k"]].map(|value| value.as_str().unwrap());
             format!("{op} {key}")
         };
         let received = self.receiver.take_received();
-        let mut lines: Vec<_> = received.iter().map(|it| line(&it.body)).collect();
+        let mut lines: Vec<_> = received.iter().map(|request| line(&request.body)).collect();
         lines.sort();
         lines
     }

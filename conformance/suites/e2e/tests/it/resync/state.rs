@@ -122,7 +122,8 @@ async fn use_and_retire_a_clone(settings: &str) {
             .await
             .unwrap();
     }
-    let (original, clone) = (redis.url(), format!("{}/1", redis.url()));
+    let original = redis.url();
+    let clone = format!("{}/1", redis.url());
     site.edit(&original, &clone);
     site.resyncs_after_deleting(1).await;
     site.command("dlq discard --all --yes", 0).await;

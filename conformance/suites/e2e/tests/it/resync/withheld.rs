@@ -38,7 +38,11 @@ impl Site {
     fn sent_values(&self) -> Vec<String> {
         let value = |body: &[u8]| {
             let event: Value = serde_json::from_slice(body).unwrap();
-            let value = event["row"]["v"].as_str().filter(|_| event["op"] == "put");
+            let value = if event["op"] == "put" {
+                event["row"]["v"].as_str()
+            } else {
+                None
+            };
             value.unwrap_or("deleted").to_owned()
         };
         let received = self.receiver.take_received();

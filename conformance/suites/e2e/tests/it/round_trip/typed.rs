@@ -48,7 +48,8 @@ async fn load(world: &World, sink: &str, config: &str, is_typed: bool) {
     } else {
         format!("source.typed_values = {is_typed}\n{config}")
     };
-    let (file, component) = (world.config_file(&config).unwrap(), guest(sink).unwrap());
+    let file = world.config_file(&config).unwrap();
+    let component = guest(sink).unwrap();
     let start = |command: &str, flag: &str| {
         let arguments = [
             Path::new(command),
@@ -128,10 +129,8 @@ async fn elements_become_searchable_by_type_with_opensearch() {
         ),
         (json!({"range": {"floats": {"gt": 9, "lt": 2e21}}}), ROWS),
     ] {
-        let (path, body) = (
-            format!("/{}/_search", search.alias),
-            json!({"query": query, "size": 0}),
-        );
+        let path = format!("/{}/_search", search.alias);
+        let body = json!({"query": query, "size": 0});
         let found = search.ask("POST", &path, &body).await.unwrap().unwrap();
         assert_eq!(found["hits"]["total"]["value"], expected, "{query}");
     }
@@ -165,13 +164,14 @@ async fn redis_has_typed_values_under_text_keys() {
 async fn a_key_with_array_bounds_is_repaired_or_reported() {
     const ROW: &str = "t:[0:1]={7,8}";
     let redis = e2e::simulated(Redis::start()).await.unwrap();
-    let (control, node) = (redis.world.control().unwrap(), &redis.nodes[0]);
+    let control = redis.world.control().unwrap();
+    let node = &redis.nodes[0];
     let columns =
         [("k", "int[]"), ("v", "jsonb")].map(|(name, ty)| Column::declared(name, ty).unwrap());
     control
         .create_table("t", columns.into(), Some(3_600_000))
         .unwrap();
-    let row = ["[0:1]={7,8}", "1"].map(|it| Some(it.into()));
+    let row = ["[0:1]={7,8}", "1"].map(|value| Some(value.into()));
     control.apply("t", vec![(row.into(), 1)]).unwrap();
     let table = Table {
         name: "t".into(),

@@ -33,7 +33,8 @@ fn scalar(ty: &str, random: &mut Random) -> String {
     // Every magnitude is as likely as any other.
     let bits = random.below(1 << 32) << 32 | random.below(1 << 32);
     let shift = random.below(64);
-    let (signed, unsigned) = (bits as i64 >> shift, bits >> shift);
+    let signed = bits as i64 >> shift;
+    let unsigned = bits >> shift;
     match ty {
         "boolean" => ["t", "f"][bits as usize % 2].into(),
         "smallint" => (signed as i16).to_string(),
@@ -111,7 +112,8 @@ fn time(random: &mut Random, hours: u64) -> String {
 
 fn interval(random: &mut Random) -> String {
     let [months, days] = [30, 3].map(|max: i64| random.below(2 * max as u64) as i64 - max);
-    let (mut text, mut sign) = (String::new(), "");
+    let mut text = String::new();
+    let mut sign = "";
     for (count, unit) in [(months / 12, "year"), (months % 12, "month"), (days, "day")] {
         if count != 0 {
             let plus = if count > 0 { sign } else { "" };

@@ -151,7 +151,8 @@ async fn play(kind: Kind, actions: &[Action]) {
         .await
         .map(|committed| committed.namespace)
         .unwrap_or_default();
-    let (mut host, mut error) = (None, String::new());
+    let mut host = None;
+    let mut error = String::new();
     for action in actions {
         match *action {
             Swap(columns, rows) => sink.swap(columns, rows).await,
@@ -194,7 +195,7 @@ async fn play(kind: Kind, actions: &[Action]) {
                 let (command, _) = rest.split_once('`').unwrap();
                 // `command` adds the same component and file.
                 let words = command.split(' ');
-                let words = words.filter(|it| *it != "--config" && !it.contains('/'));
+                let words = words.filter(|word| *word != "--config" && !word.contains('/'));
                 let command = Vec::from_iter(words).join(" ");
                 sink.command(&format!("{command} --yes"))
                     .await
@@ -231,7 +232,8 @@ async fn play_all(kind: Kind, own: &'static [&'static [Action]]) {
         .iter()
         .zip(BUILT_IN.iter().cycle().skip(e2e::rotation()))
         .filter(|(_, turn)| e2e::is_full() || **turn == kind);
-    let (tasks, mut failed) = (tokio::task::LocalSet::new(), Vec::new());
+    let tasks = tokio::task::LocalSet::new();
+    let mut failed = Vec::new();
     for actions in shared.map(|(actions, _)| actions).chain(e2e::share(own)) {
         if tasks
             .run_until(tasks.spawn_local(play(kind, actions)))

@@ -132,13 +132,11 @@ async fn a_receiver_gets_each_row_once_more_after_its_columns_were_replaced() {
     sink.create("green.t", "k int, added text", "(1, 'a'), (2, 'b')")
         .await;
     let receiver = event_receiver::Server::start().await.unwrap();
-    let (url, table) = (
-        receiver.url(),
-        Table {
-            name: "blue.t".into(),
-            columns: vec!["k".into()],
-        },
-    );
+    let url = receiver.url();
+    let table = Table {
+        name: "blue.t".into(),
+        columns: vec!["k".into()],
+    };
     sink.component = e2e::guest("webhook").unwrap();
     sink.config = sink
         .world

@@ -49,7 +49,8 @@ impl Deployed {
             name: "t".into(),
             columns: vec!["k".into()],
         };
-        let (mut postgres, mut search) = (None, None);
+        let mut postgres = None;
+        let mut search = None;
         let (component, config, world) = match kind {
             Kind::Postgres => {
                 let sink = postgres.insert(Postgres::start().await.unwrap());
@@ -135,10 +136,8 @@ impl Deployed {
     /// Sends a request to OpenSearch or turbopuffer. `None` if something does not exist.
     async fn http(&self, method: &str, path: &str, body: &str) -> Option<Value> {
         if let Some(search) = &self.search {
-            let (path, body) = (
-                path.replace("ALIAS", &search.alias),
-                body.replace("ALIAS", &search.alias),
-            );
+            let path = path.replace("ALIAS", &search.alias);
+            let body = body.replace("ALIAS", &search.alias);
             return search
                 .ask(method, &path, &body.parse().unwrap())
                 .await
@@ -198,7 +197,8 @@ impl Deployed {
     /// Waits for two commits, because aliases move after the first.
     async fn caught_up(&self, host: &mut Host) {
         let mut wait = Wait::new("two commits");
-        let (mut time, mut commits) = (self.now().await, 0);
+        let mut time = self.now().await;
+        let mut commits = 0;
         let reader = match &self.postgres {
             Some(postgres) => Some(postgres.connect().await.unwrap()),
             None => None,
@@ -219,7 +219,8 @@ impl Deployed {
             // A frontier in the far future is one that the worker has yet to move back.
             let later = time + 1..time + 3_600_000;
             if let Some(frontier) = frontier.filter(|frontier| later.contains(frontier)) {
-                (time, commits) = (frontier, commits + 1);
+                time = frontier;
+                commits = commits + 1;
             }
         }
     }

@@ -149,8 +149,10 @@ async fn crashes_at_random_moments_with_opensearch() {
 
 /// Kills workers after at most so many milliseconds, while the table changes.
 async fn kill_at_random(search: &Search, table: &Table, longest_ms: u64) {
-    let (traffic, mut random) = (Arc::new(Traffic::default()), Random::new());
-    let (world, name) = (search.world.clone(), table.name.clone());
+    let traffic = Arc::new(Traffic::default());
+    let mut random = Random::new();
+    let world = search.world.clone();
+    let name = table.name.clone();
     let writer = tokio::spawn(change(world, name, random.fork(), traffic.clone()));
     let mut last = 0;
     for round in 0..12 {

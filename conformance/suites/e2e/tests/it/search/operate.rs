@@ -233,7 +233,8 @@ async fn a_restored_index_stops_the_sink_until_a_resnapshot() {
     let repository = format!("/_snapshot/{}", search.alias);
     let definition = json!({ "type": "fs", "settings": { "location": search.alias } });
     ask("PUT", &repository, &definition).await;
-    let (only, wait) = (json!({ "indices": index }), "wait_for_completion=true");
+    let only = json!({ "indices": index });
+    let wait = "wait_for_completion=true";
     ask("PUT", &format!("{repository}/backup?{wait}"), &only).await;
     run(&search, &table, &["DELETE FROM t WHERE k = 1"]).await;
     search.caught_up(&table, &mut host).await.unwrap();
@@ -312,7 +313,8 @@ async fn compare_rewritten(search: &Search, setting: &str) {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_error_of_a_pipeline_is_shown_and_an_edit_of_the_pipeline_ends_it() {
     let search = Search::start().await.unwrap();
-    let (table, alias) = (table(&search, 2).await, &search.alias);
+    let table = table(&search, 2).await;
+    let alias = &search.alias;
     let pipeline = json!({ "processors": [{ "lowercase": { "field": "v" } }] });
     let path = format!("/_ingest/pipeline/{alias}");
     search.ask("PUT", &path, &pipeline).await.unwrap().unwrap();
@@ -321,7 +323,8 @@ async fn the_error_of_a_pipeline_is_shown_and_an_edit_of_the_pipeline_ends_it() 
     let mut host = search.host_with(&config).unwrap();
     search.caught_up(&table, &mut host).await.unwrap();
     run(&search, &table, &["DELETE FROM t WHERE k = 1"]).await;
-    let (ended, reason) = (host.end(PATIENCE).await.unwrap(), "field [v] not present");
+    let ended = host.end(PATIENCE).await.unwrap();
+    let reason = "field [v] not present";
     ended.assert(1, &["ingest pipeline", "--failure"]);
     assert!(!ended.output.contains(reason), "{}", ended.output);
     let shown = command(&search, "status -- --failure").await.assert_clean();

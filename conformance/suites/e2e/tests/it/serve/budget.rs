@@ -80,7 +80,11 @@ async fn a_hundred_sinks_stay_within_the_budget_after_a_server_restart() {
     let mut host = directory.serve(&[]).unwrap();
     host.until("start", async |_| {
         let sinks = statuses(&directory).await;
-        sinks.iter().filter(|it| it["state"] == "running").count() == 100
+        sinks
+            .iter()
+            .filter(|sink| sink["state"] == "running")
+            .count()
+            == 100
     })
     .await;
 

@@ -214,7 +214,8 @@ async fn the_project_of_new_is_deployed_without_the_settings_of_the_operator() {
 #[ignore = "needs the test components"]
 async fn an_ungranted_url_is_refused_in_a_deployment_an_edit_and_a_rollback() {
     let mut fixture = Fixture::start().await;
-    let (directory, server) = (&fixture.directory, fixture.directory.kv.server.url());
+    let directory = &fixture.directory;
+    let server = fixture.directory.kv.server.url();
     directory
         .seed_cache(&e2e::guest("webhook").unwrap())
         .unwrap();

@@ -122,10 +122,10 @@ impl Fixture {
             .flatten();
         let entries = entries.map(Result::unwrap);
         entries
-            .map(|it| {
+            .map(|entry| {
                 (
-                    it.file_name().into_string().unwrap(),
-                    fs::read(it.path()).unwrap(),
+                    entry.file_name().into_string().unwrap(),
+                    fs::read(entry.path()).unwrap(),
                 )
             })
             .collect()

@@ -178,7 +178,8 @@ async fn a_stalled_source_is_named_unless_it_is_outside_the_tenants_objects() {
             .await
             .contains("no-values")
     );
-    let (listed, shown) = (command("sinks").await, command("status acme/s0").await);
+    let listed = command("sinks").await;
+    let shown = command("status acme/s0").await;
     assert!(listed.contains("stale: the data in"), "{listed}");
     assert!(shown.contains(&named), "{shown}");
     for public in [

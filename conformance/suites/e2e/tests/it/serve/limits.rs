@@ -33,7 +33,8 @@ async fn a_copied_tenant_file_gives_no_access_and_fails_the_plan() {
 async fn sinks_run_in_a_small_address_space_and_their_key_watches_are_reported() {
     let directory = Directory::new(1).await.unwrap();
     directory.add_tenant("acme", "sessions = 2").unwrap();
-    let (program, root) = (e2e::program().unwrap(), directory.path(""));
+    let program = e2e::program().unwrap();
+    let root = directory.path("");
     let start = |command: &str| {
         let script = format!(
             "ulimit -v {} && exec \"$0\" {command} --config-dir \"$1\"",

@@ -37,7 +37,8 @@ async fn a_plan_is_applied_once_and_only_to_what_it_was_made_for() {
     }
     let live = directory.path("");
     let folder = live.parent().unwrap();
-    let (new, plan) = (folder.join("new"), folder.join("plan.json"));
+    let new = folder.join("new");
+    let plan = folder.join("plan.json");
     for part in ["tenants", "sinks"] {
         copy(&live.join(part), &new.join(part));
     }

@@ -55,7 +55,8 @@ impl Site {
 
     fn start_with(&self, line: &str, variables: &[(&str, &str)]) -> Host {
         let variables = [variables, &[("MZ_WASM_SINK_TOKEN", TOKEN)]].concat();
-        let (folder, words) = (self.world.file(""), line.split(' ').map(AsRef::as_ref));
+        let folder = self.world.file("");
+        let words = line.split(' ').map(AsRef::as_ref);
         Host::start_from(&folder, &Vec::from_iter(words), &folder, &variables).unwrap()
     }
 
@@ -193,7 +194,9 @@ async fn check_plan_and_deploy_reach_the_verdict_of_serve() {
 
     let mut wrong = Vec::new();
     for (tenant, case) in &cases {
-        let (name, verdict, says) = (format!("{tenant}/s"), case[2], case[3]);
+        let name = format!("{tenant}/s");
+        let verdict = case[2];
+        let says = case[3];
         let is_refused = matches!(verdict, "error" | "secret");
         // An error in a tenant's file is shown for that file, and its sinks only point to it.
         let pointer = "has an error";
@@ -237,7 +240,8 @@ async fn check_plan_and_deploy_reach_the_verdict_of_serve() {
         );
         let check = format!("check {name} --config-dir live --no-data");
         let deploy = format!("deploy -c live/sinks/{name}.toml --name {name} --server {url}");
-        let (check, deploy) = (site.run(&check).await, site.run(&deploy).await);
+        let check = site.run(&check).await;
+        let deploy = site.run(&deploy).await;
         require(
             "check",
             (check.code != Some(0)) == is_refused,
@@ -335,7 +339,8 @@ async fn status_of_a_deployed_project_points_to_the_server() {
         ("MZ_WASM_SINK_URL", &*url),
         ("MATERIALIZE_URL", site.world.url()),
     ];
-    let (table, hook) = (&site.table, site.world.turbopuffer.url());
+    let table = &site.table;
+    let hook = site.world.turbopuffer.url();
     for (line, says) in [
         (
             &*format!(

@@ -17,7 +17,8 @@ async fn a_query_runs_only_while_the_operator_allows_it_and_all_that_it_reads() 
     let own = &directory.sinks[0].1.name;
     for (sink, from) in [(0, own.as_str()), (1, "private.t"), (2, own)] {
         let (name, table, _) = &directory.sinks[sink];
-        let (file, table) = (format!("sinks/{name}.toml"), &table.name);
+        let file = format!("sinks/{name}.toml");
+        let table = &table.name;
         let text = edited(
             &fs::read_to_string(directory.path(&file)).unwrap(),
             &format!("object = 'materialize.public.{table}'"),

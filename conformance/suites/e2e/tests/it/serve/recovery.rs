@@ -80,7 +80,8 @@ async fn a_project_that_is_also_deployed_is_told_which_sink_a_command_acts_on() 
     let mut fixture = Fixture::start().await;
     fixture.deploy().await;
     fixture.delivers(1).await;
-    let (directory, url) = (&fixture.directory, &fixture.url);
+    let directory = &fixture.directory;
+    let url = &fixture.url;
     let deployed = std::fs::read_to_string(directory.path("../home/s0.toml")).unwrap();
     let project = format!(
         "sink_id = 'mine'\ncomponent.file = 's0.wasm'\nmaterialize.url = '{}'\n\
@@ -133,7 +134,7 @@ async fn a_project_that_is_also_deployed_is_told_which_sink_a_command_acts_on() 
     let refused = run(DEPLOY, deploy).await;
     let advised = |command| {
         let mut spans = refused.error().split('`');
-        let found = spans.find(|it| it.starts_with(&format!("mz-wasm-sink {command} acme/s0")));
+        let found = spans.find(|span| span.starts_with(&format!("mz-wasm-sink {command} acme/s0")));
         found.expect(&refused.output).replace("mz-wasm-sink ", "")
     };
     run(DEPLOY, &advised("pause")).await.assert_clean();
@@ -230,7 +231,8 @@ async fn verify(fixture: &Fixture, outcome: &str) {
     let (_, table, store) = &fixture.directory.sinks[0];
     let stored = store.stored().unwrap().unwrap();
     let (key, _) = stored.texts(&table.name).next().unwrap();
-    let (key, url) = (format!("{}/{key}", table.name), store.server.url());
+    let key = format!("{}/{key}", table.name);
+    let url = store.server.url();
     let http = reqwest::Client::builder().no_proxy().build().unwrap();
     let tampering = http.post(format!("{url}/stores/acme-s0"));
     let tampered = tampering

@@ -58,7 +58,8 @@ async fn a_server_that_accepts_and_never_answers_is_given_up() {
 async fn encrypted() -> (Server, tempfile::TempDir, PathBuf, PathBuf) {
     let directory = tempfile::tempdir().unwrap();
     let identity = || rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
-    let (own, other) = (identity(), identity());
+    let own = identity();
+    let other = identity();
     let tls = Some(Tls {
         certificate_pem: own.cert.pem().into_bytes(),
         key_pem: own.signing_key.serialize_pem().into_bytes(),
@@ -83,7 +84,8 @@ async fn each_sslmode_checks_what_it_says() {
     let (server, _directory, own, other) = encrypted().await;
     let by_name = server.url().replace("127.0.0.1", "localhost");
     let by_address = server.url();
-    let (own, other) = (own.display(), other.display());
+    let own = own.display();
+    let other = other.display();
     for url in [
         format!("{by_address}?sslmode=disable"),
         format!("{by_address}?sslmode=prefer"),

@@ -34,7 +34,10 @@ async fn an_event_sink_gets_the_backfill_of_an_added_column() {
             format!("{} {}", event["row"]["id"], event["row"]["x"])
         };
         let received = receiver.received();
-        let rows: Vec<_> = received[3..].iter().map(|it| row(&it.body)).collect();
+        let rows: Vec<_> = received[3..]
+            .iter()
+            .map(|request| row(&request.body))
+            .collect();
         assert_eq!(rows, [r#"2 "set""#]);
     }
 }

@@ -90,7 +90,7 @@ mod simulated {
             control
                 .statements()
                 .iter()
-                .filter(|it| is_split(it))
+                .filter(|statement| is_split(statement))
                 .count()
         };
         let before = splits();

@@ -69,7 +69,8 @@ impl Scenario {
     }
 
     async fn new(url: String, simulator: Option<Server>, flags: &'static [&'static str]) -> Self {
-        let (mut system_url, mut permit) = (url.clone(), None);
+        let mut system_url = url.clone();
+        let mut permit = None;
         if simulator.is_none() {
             let mut permits = 1;
             if !flags.is_empty() {

@@ -106,7 +106,8 @@ async fn an_undecodable_value_names_its_view_column_and_timestamp() {
         .apply(&s.expand("$a.shifts"), vec![(row, 1)])
         .unwrap();
     let ended = host.end(PATIENCE).await.unwrap();
-    let (error, output) = (ended.error(), &ended.output);
+    let error = ended.error();
+    let output = &ended.output;
     let names = ["shifts", "starts", &time.to_string()];
     assert!(names.iter().all(|name| error.contains(name)), "{output}");
     assert!(!output.contains("canary"), "{output}");

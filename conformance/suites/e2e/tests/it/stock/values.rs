@@ -13,7 +13,8 @@ async fn second_60_rolls_over_as_in_postgresql() {
             "({id}, '{time}'::time, '2016-12-31 {time}'::timestamp, '2016-12-31 {time}+00'::timestamptz)"
         )
     };
-    let (first, second) = (row(1, "23:59:60"), row(2, "12:00:60"));
+    let first = row(1, "23:59:60");
+    let second = row(2, "12:00:60");
     s.sql(&format!("INSERT INTO $a.leap VALUES {first}")).await;
     s.configure(&["source = { object = '$a.leap', key = ['id'] }"]);
     // PostgreSQL itself says what the literals mean.

@@ -35,7 +35,7 @@ impl Language {
         sources: &[&str],
         token: Option<&str>,
     ) -> Consumer {
-        let query = Some(sources[0]).filter(|it| it.starts_with("SELECT"));
+        let query = Some(sources[0]).filter(|source| source.starts_with("SELECT"));
         let (program, script) = match self {
             Self::Python => ("python3", "consumer.py"),
             Self::TypeScript => ("node", "consumer.mjs"),
@@ -92,20 +92,20 @@ fn echo(batch: Result<Batch, Error>) -> Value {
     let batch = batch.and_then(|batch| {
         batch
             .changes()
-            .try_for_each(|it| it.row::<Value>().map(drop))?;
+            .try_for_each(|change| change.row::<Value>().map(drop))?;
         Ok(batch)
     });
     let batch = match batch {
         Ok(batch) => batch,
         Err(error) => return json!({ "error": error.code() }),
     };
-    let changes = batch.changes().map(|it| {
-        json!({ "view": it.view(), "diff": it.diff(), "row": quote_numbers(it.row().unwrap()) })
+    let changes = batch.changes().map(|change| {
+        json!({ "view": change.view(), "diff": change.diff(), "row": quote_numbers(change.row().unwrap()) })
     });
     json!({
         "first": batch.is_first(),
         "replace": batch.replace().collect::<Value>(),
-        "frontier": batch.frontier().map(|it| it.to_string()),
+        "frontier": batch.frontier().map(|frontier| frontier.to_string()),
         "token": batch.token(),
         "changes": changes.collect::<Value>(),
     })
@@ -117,7 +117,7 @@ fn quote_numbers(value: Value) -> Value {
         Value::Array(items) => items.into_iter().map(quote_numbers).collect(),
         Value::Object(members) => members
             .into_iter()
-            .map(|(name, it)| (name, quote_numbers(it)))
+            .map(|(name, member)| (name, quote_numbers(member)))
             .collect(),
         other => other,
     }

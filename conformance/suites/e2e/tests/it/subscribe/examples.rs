@@ -40,7 +40,7 @@ pub async fn check(language: Language) {
     let page = std::fs::read_to_string(root().join("host/docs/subscribe.md")).unwrap();
     let block = |name: &str| {
         page.split("```")
-            .find_map(|it| it.strip_prefix(name))
+            .find_map(|block| block.strip_prefix(name))
             .unwrap()
     };
     let (program, arguments) = match language {
@@ -50,7 +50,7 @@ pub async fn check(language: Language) {
             assert!(include_str!("examples.rs").contains(block("rust\n")));
             let (show, mut shown) = tokio::sync::mpsc::unbounded_channel();
             tokio::select! {
-                result = watch_revenue(world.url(), |it| show.send(it).unwrap()) => panic!("{result:?}"),
+                result = watch_revenue(world.url(), |totals| show.send(totals).unwrap()) => panic!("{result:?}"),
                 revenue = in_time(shown.recv()) => assert_eq!(revenue, Some(42)),
             }
             return;

@@ -79,10 +79,13 @@ async fn a_row_takes_the_types_that_its_fields_ask_for() {
     let columns = values
         .iter()
         .zip('a'..)
-        .map(|(it, name)| Column::declared(name, it.0).unwrap());
+        .map(|(value, name)| Column::declared(name, value.0).unwrap());
     control.create_table("t", columns.collect(), None).unwrap();
     control
-        .apply("t", vec![(values.map(|it| Some(it.1.into())).into(), 1)])
+        .apply(
+            "t",
+            vec![(values.map(|value| Some(value.1.into())).into(), 1)],
+        )
         .unwrap();
     let batch = next(&mut Subscribe::views(["t"]).start(world.url()).unwrap()).await;
     let change = batch.changes().next().unwrap();
@@ -166,16 +169,16 @@ async fn an_interrupted_snapshot_is_cancelled_and_repeats_no_change_of_another_v
 
     let restart = parts
         .iter()
-        .rposition(|it| it.replace().eq(["large"]))
+        .rposition(|part| part.replace().eq(["large"]))
         .unwrap();
     let (cancelled, kept) = parts.split_at(restart);
     assert!(restart > 0 && kept[0].is_first());
-    assert!(cancelled.iter().all(|it| it.token().is_none()));
+    assert!(cancelled.iter().all(|batch| batch.token().is_none()));
     assert!(
         cancelled
             .iter()
             .flat_map(Batch::changes)
-            .all(|it| it.view() == "large")
+            .all(|change| change.view() == "large")
     );
     assert_eq!(kept.iter().flat_map(Batch::changes).count(), 4);
 }
@@ -186,7 +189,7 @@ async fn a_backlog_larger_than_memory_arrives_whole_and_the_stream_ends_at_its_b
     create(&control, "t", HOUR);
     let request = Subscribe::views(["t"]).buffer(64 << 10, 1 << 30, world.file(""));
     let first = next(&mut request.clone().start(world.url()).unwrap()).await;
-    let times = ["a", "b", "c"].map(|it| insert(&control, "t", 500, &it.repeat(4000)));
+    let times = ["a", "b", "c"].map(|value| insert(&control, "t", 500, &value.repeat(4000)));
     let batches = request
         .resume(first.token())
         .up_to(times[2])
@@ -196,7 +199,7 @@ async fn a_backlog_larger_than_memory_arrives_whole_and_the_stream_ends_at_its_b
     let found = parts
         .iter()
         .flat_map(Batch::changes)
-        .map(|it| it.timestamp());
+        .map(|change| change.timestamp());
     assert!(found.eq([[times[0]; 500], [times[1]; 500]].concat()));
     assert_eq!(parts.last().unwrap().frontier(), Some(times[2]));
 }
@@ -217,8 +220,9 @@ async fn a_key_gives_upserts_and_a_duplicate_is_an_error() {
         .unwrap();
     let parts = read_past(&mut batches, control.frontier("t").unwrap().unwrap()).await;
     let changes = parts.iter().flat_map(Batch::changes);
-    let changes: Vec<(_, (i32, Option<&str>))> =
-        changes.map(|it| (it.diff(), it.row().unwrap())).collect();
+    let changes: Vec<(_, (i32, Option<&str>))> = changes
+        .map(|change| (change.diff(), change.row().unwrap()))
+        .collect();
     assert_eq!(changes, [(-1, (1, None)), (1, (0, Some("b")))]);
     insert(&control, "t", 1, "c");
     let error = in_time(batches.try_collect::<Vec<_>>()).await.unwrap_err();
@@ -234,9 +238,12 @@ async fn a_large_snapshot_is_read_once_unless_it_has_duplicated_rows() {
         let before = control.statements().len();
         let request = Subscribe::views(["t"]).buffer(1 << 20, 1 << 30, world.file(""));
         let parts = read_past(&mut request.start(world.url()).unwrap(), time).await;
-        let start = parts.iter().rposition(|it| it.replace().eq(["t"])).unwrap();
+        let start = parts
+            .iter()
+            .rposition(|part| part.replace().eq(["t"]))
+            .unwrap();
         let changes = parts[start..].iter().flat_map(Batch::changes);
-        assert_eq!(changes.map(|it| it.diff()).sum::<i64>(), total);
+        assert_eq!(changes.map(|change| change.diff()).sum::<i64>(), total);
         let statements = control.statements().split_off(before);
         let is_snapshot =
             |sql: &&String| sql.contains("SUBSCRIBE") && !sql.contains("SNAPSHOT = false");
@@ -301,7 +308,7 @@ async fn tokens_of_one_frontier_tell_whether_a_swap_was_applied() {
         (after.frontier(), after.replace().count()),
         (before.frontier(), 1)
     );
-    control.set_clock(after.frontier().map(|it| it + 1000));
+    control.set_clock(after.frontier().map(|frontier| frontier + 1000));
     assert_eq!(resume(&before).await.replace().count(), 1);
     assert_eq!(resume(&after).await.replace().count(), 0);
 }

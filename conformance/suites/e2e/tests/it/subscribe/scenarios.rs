@@ -46,16 +46,16 @@ const SCENARIOS: &[(&str, &[Step])] = &[
     ("kill and resume", &[Write(A, 2), Kill, Write(B, 3), Write(A, 4), Start(BOTH), CatchUp(&[])]),
     ("killed within a timestamp", &[Write(A, 140), ReadPart, Kill, Start(BOTH), CatchUp(&[])]),
     ("killed within a snapshot", &[Kill, Write(A, 140), Expire(A), Start(BOTH), ReadPart, Kill, Write(A, 2), Start(BOTH), CatchUp(&[A])]),
-    ("lost history", &[Kill, Write(A, 0), Write(B, 2), Expire(A), Start(BOTH), CatchUp(&[A]), Server(|it| assert!(it.logins() < 20))]),
+    ("lost history", &[Kill, Write(A, 0), Write(B, 2), Expire(A), Start(BOTH), CatchUp(&[A]), Server(|server| assert!(server.logins() < 20))]),
     ("a swap", &[Swap("bigint"), Write(B, 2), CatchUp(&[A]), Write(A, 2), CatchUp(&[])]),
     ("a swap to a narrower type", &[Swap("smallint"), CatchUp(BOTH)]),
     ("a swap while stopped", &[Kill, Swap("int"), Start(BOTH), CatchUp(&[A])]),
     ("a view error", &[Poison, Fails("stream-poisoned"), Cure, Write(A, 2), Server(fail_once), Start(BOTH), CatchUp(&[A])]),
     ("a slow consumer", &[Write(A, 300), Write(B, 2), Write(A, 140), ReadPart, Disconnect, Write(A, 1), CatchUp(&[])]),
-    ("a corrupt token", &[Kill, EditToken(|it| it.replacen('J', "K", 1)), Start(BOTH), Fails("bad-token")]),
-    ("a newer token", &[Kill, EditToken(|it| it.replace("mz1.", "mz2.")), Start(BOTH), Fails("bad-token")]),
+    ("a corrupt token", &[Kill, EditToken(|token| token.replacen('J', "K", 1)), Start(BOTH), Fails("bad-token")]),
+    ("a newer token", &[Kill, EditToken(|token| token.replace("mz1.", "mz2.")), Start(BOTH), Fails("bad-token")]),
     ("a token of other views", &[Kill, Start(&[A]), Fails("bad-token"), Start(QUERY), Fails("bad-token")]),
-    ("a token of another environment", &[Kill, Server(|it| it.set_environment_id("other")), Start(BOTH), Fails("environment-changed")]),
+    ("a token of another environment", &[Kill, Server(|server| server.set_environment_id("other")), Start(BOTH), Fails("environment-changed")]),
     ("an added view", &[Kill, Start(&[B, "nope", A]), Fails("unknown-object"), Start(&[B, "materialize.blue.a", A]), CatchUp(&["materialize.blue.a"])]),
 ];
 
@@ -127,7 +127,8 @@ impl Play {
         let control = self.control.clone();
         match step {
             Start(sources) => {
-                (self.state, self.is_unfinished) = (self.stored.clone(), false);
+                self.state = self.stored.clone();
+                self.is_unfinished = false;
                 self.consumer = Some(self.language.subscribe(
                     &self.url,
                     sources,
@@ -223,12 +224,12 @@ impl Play {
                 .get_mut(change["view"].as_str().unwrap())
                 .unwrap();
             let row = ["k", "v"]
-                .map(|it| change["row"][it].as_str().map(String::from))
+                .map(|field| change["row"][field].as_str().map(String::from))
                 .to_vec();
             let count = rows.remove(&row).unwrap_or(0) + change["diff"].as_i64().unwrap();
             if count != 0 {
                 assert!(
-                    rows.keys().take(1).all(|it| it[1] == row[1]),
+                    rows.keys().take(1).all(|key| key[1] == row[1]),
                     "retractions come first"
                 );
                 rows.insert(row, count);
@@ -237,7 +238,8 @@ impl Play {
         self.is_unfinished = part["token"].is_null();
         assert_eq!(part["frontier"].is_null(), self.is_unfinished);
         if let Some(token) = part["token"].as_str() {
-            (self.stored, self.token) = (self.state.clone(), Some(token.into()));
+            self.stored = self.state.clone();
+            self.token = Some(token.into());
         }
         replaced
     }
@@ -249,7 +251,10 @@ impl Play {
             for view in self.apply(&part) {
                 assert!(awaited.remove(view.as_str()), "{view} was replaced");
             }
-            let Some(frontier) = part["frontier"].as_str().filter(|_| awaited.is_empty()) else {
+            if !awaited.is_empty() {
+                continue;
+            }
+            let Some(frontier) = part["frontier"].as_str() else {
                 continue;
             };
             let time = frontier.parse::<u64>().unwrap() - 1;

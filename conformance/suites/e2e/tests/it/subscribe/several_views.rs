@@ -23,7 +23,8 @@ async fn each_view_can_have_its_own_key() {
     world.sql(&deletes).await.unwrap();
     let parts = read_past(&mut batches, control.frontier("b").unwrap().unwrap()).await;
     let changes = parts.iter().flat_map(Batch::changes);
-    let rows: Vec<(Option<i32>, Option<&str>)> = changes.map(|it| it.row().unwrap()).collect();
+    let rows: Vec<(Option<i32>, Option<&str>)> =
+        changes.map(|change| change.row().unwrap()).collect();
     assert_eq!(rows, [(Some(0), None), (None, Some("x"))]);
 
     for (view, problem) in [("a", "\"b\" has no key"), ("c", "given for \"c\"")] {

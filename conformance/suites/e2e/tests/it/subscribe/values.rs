@@ -56,7 +56,7 @@ pub async fn check(language: Language) {
         }
     });
     control.create_table("t", columns.collect(), None).unwrap();
-    let values = VALUES.iter().map(|it| Some(it.1.into())).collect();
+    let values = VALUES.iter().map(|value| Some(value.1.into())).collect();
     control
         .apply("t", vec![(values, 1), (vec![None; VALUES.len()], 2)])
         .unwrap();
@@ -64,10 +64,15 @@ pub async fn check(language: Language) {
         .await
         .unwrap();
     let changes = snapshot["changes"].as_array().unwrap();
-    let [values, nulls] =
-        [1, 2].map(|diff| &changes.iter().find(|it| it["diff"] == diff).unwrap()["row"]);
+    let [values, nulls] = [1, 2].map(|diff| {
+        &changes
+            .iter()
+            .find(|change| change["diff"] == diff)
+            .unwrap()["row"]
+    });
     for (at, (ty, _, expected)) in VALUES.iter().enumerate() {
-        let (name, expected) = (format!("c{at}"), expected.parse::<Value>().unwrap());
+        let name = format!("c{at}");
+        let expected = expected.parse::<Value>().unwrap();
         assert_eq!(
             (&values[&name], nulls.get(&name)),
             (&expected, Some(&Value::Null)),

@@ -257,7 +257,7 @@ async fn resume(deployment: &mut Deployment, case: &Path) -> String {
     deployment.caught_up(&mut host).await.unwrap();
     let is_early = WITHOUT_LEDGERS
         .iter()
-        .any(|it| case.starts_with(fixtures(it)));
+        .any(|release| case.starts_with(fixtures(release)));
     // The PostgreSQL tables of these releases have no creator's mark, so they need a ledger too.
     let signs = ["ledger=", "the ledger is missing"];
     let lacks_ledger = is_early && signs.iter().any(|sign| host.output().contains(sign));

@@ -23,7 +23,7 @@ fn schema(path: &str) -> Value {
 
 /// Lists the places where `new` may refuse or prune something that `old` accepts.
 fn restrictions(path: &str, old: &Value, new: &Value) -> Vec<String> {
-    let (Some(old), Some(new)) = (old.as_object(), new.as_object()) else {
+    let Some((old, new)) = old.as_object().zip(new.as_object()) else {
         return vec![format!("{path} was removed")];
     };
     let contains = |list: &Value, items: &Value| {
@@ -105,7 +105,10 @@ fn resources_of_71a3aa4_stay_valid() {
 
 #[test]
 fn resources_of_fee698d_stay_valid() {
-    let listed: Vec<_> = NARROWED.lines().filter(|it| !it.starts_with('#')).collect();
+    let listed: Vec<_> = NARROWED
+        .lines()
+        .filter(|line| !line.starts_with('#'))
+        .collect();
     assert_eq!(restrictions_since("fee698d"), listed);
 }
 

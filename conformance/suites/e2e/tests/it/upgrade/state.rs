@@ -47,7 +47,7 @@ async fn resync(deployment: &mut Deployment, rows: usize) {
     let log = run_until(deployment, GAP_CLOSED).await;
     let gap = log.lines().find(|line| line.contains(GAP_CLOSED)).unwrap();
     assert!(gap.contains("resynced"), "{log}");
-    let written = gap.split(' ').find_map(|it| it.strip_prefix("rows="));
+    let written = gap.split(' ').find_map(|word| word.strip_prefix("rows="));
     assert_eq!(written, Some(rows.to_string().as_str()), "{log}");
 }
 
@@ -59,7 +59,9 @@ async fn assert_dead_letter(deployment: &Deployment, key: Value) {
 
 pub fn take_events(deployment: &Deployment) -> Vec<Value> {
     let requests = deployment.receiver.take_received();
-    let events = requests.iter().map(|it| serde_json::from_slice(&it.body));
+    let events = requests
+        .iter()
+        .map(|request| serde_json::from_slice(&request.body));
     events.map(Result::unwrap).collect()
 }
 
@@ -89,7 +91,8 @@ pub async fn plain_events(commit: &str) {
     let mut deployment = restore_case(commit, "webhook-file").await;
     assert_dead_letter(&deployment, json!({ "auction_id": "1" })).await;
     resync(&mut deployment, 3).await;
-    let change = |it: Value| format!("{} {}", it["op"], it["row"]["auction_id"]).replace('"', "");
+    let change =
+        |event: Value| format!("{} {}", event["op"], event["row"]["auction_id"]).replace('"', "");
     let changes = sorted(take_events(&deployment).into_iter().map(change));
     // Key 1 has a dead letter, so its row waits for the replay.
     assert_eq!(changes, ["delete 4", "put 2", "put 3"]);
@@ -101,7 +104,7 @@ async fn move_ledger_to_postgres(commit: &str, deployment: &Deployment) {
     let dump = fs::read_to_string(fixtures(commit).join("webhook-debezium/postgres.sql")).unwrap();
     let mut sql = dump
         .lines()
-        .filter(|it| !it.starts_with("INSERT"))
+        .filter(|line| !line.starts_with("INSERT"))
         .collect::<Vec<_>>()
         .join("\n");
     let file = deployment.path("events.checkpoint.ledger");
@@ -134,10 +137,8 @@ async fn move_ledger_to_postgres(commit: &str, deployment: &Deployment) {
         .batch_execute(&sql)
         .await
         .unwrap();
-    let (path, url) = (
-        deployment.path("mz-wasm-sink.toml"),
-        deployment.database.url(),
-    );
+    let path = deployment.path("mz-wasm-sink.toml");
+    let url = deployment.database.url();
     let config = fs::read_to_string(&path).unwrap();
     fs::write(
         path,
@@ -165,7 +166,7 @@ pub async fn gains_digests(commit: &str, is_in_postgres: bool) {
         assert_contains(&run_until(&mut deployment, "resynced").await, read);
         let events = take_events(&deployment).into_iter();
         assert_eq!(
-            sorted(events.map(|it| it["row"]["item"].as_str().unwrap().into())),
+            sorted(events.map(|event| event["row"]["item"].as_str().unwrap().into())),
             expected
         );
     }
@@ -181,7 +182,7 @@ pub async fn bucket_digests(commit: &str) {
     let log = run_until(&mut deployment, "resynced").await;
     assert_contains(&log, "only the buckets that differ");
     let events = take_events(&deployment).into_iter();
-    let items = sorted(events.map(|it| it["row"]["item"].as_str().unwrap().into()));
+    let items = sorted(events.map(|event| event["row"]["item"].as_str().unwrap().into()));
     // The row of the release's dead letter waits for its replay.
     assert_eq!(items, ["new"]);
 }
@@ -208,7 +209,7 @@ pub async fn before_after(commit: &str) {
     let item = |row: &str| serde_json::from_str::<Value>(row).unwrap()["item"].clone();
     // The release appended five rows and two changes.
     let added = entries[7..].iter();
-    let added = added.map(|(_, it)| format!("{} {}", item(&it["before"]), item(&it["after"])));
+    let added = added.map(|(_, row)| format!("{} {}", item(&row["before"]), item(&row["after"])));
     assert_eq!(sorted(added), TRANSITIONS);
 }
 

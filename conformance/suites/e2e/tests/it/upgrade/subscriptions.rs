@@ -10,7 +10,8 @@ use super::start;
 
 /// The line and the payload of each part that has rows, and the last token.
 fn parse(mut output: &[u8]) -> (Vec<(Value, &[u8])>, String) {
-    let (mut parts, mut token) = (Vec::new(), String::new());
+    let mut parts = Vec::new();
+    let mut token = String::new();
     while let Some(end) = output.iter().position(|&byte| byte == b'\n') {
         let mut line: Value = serde_json::from_slice(&output[..end]).unwrap();
         let length = line["payload"].as_u64().unwrap_or_default() as usize;

@@ -307,7 +307,8 @@ async fn what_the_command_finds_is_recorded_until_a_full_comparison_matches() {
 #[ignore = "needs PostgreSQL"]
 async fn damage_is_recorded_for_a_sink_that_only_flags_describe() {
     let sink = Sink::start(Mode::Once, "CREATE SCHEMA other").await;
-    let (world, database) = (&sink.postgres.world, &sink.postgres.database);
+    let world = &sink.postgres.world;
+    let database = &sink.postgres.database;
     fs::remove_file(world.file("mz-wasm-sink.toml")).unwrap();
     let target = postgres_server::url(sink.postgres.proxy.address(), database, database);
     let source = world.url().to_string();

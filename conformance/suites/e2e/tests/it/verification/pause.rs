@@ -59,7 +59,8 @@ async fn known_objects_are_not_read_in_another_environment() {
 /// often the repair has read its key, and the values in the target after the repair.
 async fn repair_during(change: &str, delivered: &str) -> (usize, Vec<String>) {
     let fixture = Fixture::with_history().await;
-    let (world, control) = (&fixture.world, fixture.world.control().unwrap());
+    let world = &fixture.world;
+    let control = fixture.world.control().unwrap();
     let mut host = start(world, &format!("run {REPAIRS}"));
     host.until_logged(MATCHES).await;
     control.hold_statements(Some(KEY_FILTER));
@@ -95,7 +96,8 @@ async fn a_repair_does_not_undo_a_change_that_is_delivered_while_it_reads() {
 #[ignore = "needs PostgreSQL"]
 async fn delivery_continues_while_a_repair_reads_several_views() {
     let postgres = e2e::simulated(Postgres::start()).await.unwrap();
-    let (world, control) = (&postgres.world, postgres.world.control().unwrap());
+    let world = &postgres.world;
+    let control = postgres.world.control().unwrap();
     let columns = [("k", "int"), ("v", "text")];
     let first = world.table(&columns).await.unwrap();
     let second = world.table(&columns).await.unwrap();

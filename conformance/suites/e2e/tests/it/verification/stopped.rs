@@ -18,7 +18,8 @@ async fn a_stopped_sink_catches_up_for_a_repair_unless_it_is_paused() {
         .unwrap();
     world.lose_history("t").await.unwrap();
 
-    let (epoch, repair) = (fixture.epoch().await, "verify --repair --yes");
+    let epoch = fixture.epoch().await;
+    let repair = "verify --repair --yes";
     ended(world, repair)
         .await
         .assert(3, &["error[history-lost]"]);

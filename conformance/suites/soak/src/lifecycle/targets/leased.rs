@@ -87,7 +87,8 @@ impl Target for Leased {
     }
 
     fn config(&self, sink: &Sink) -> String {
-        let (id, origin) = (&sink.id, format!("http://{}", self.gate.address(sink)));
+        let id = &sink.id;
+        let origin = format!("http://{}", self.gate.address(sink));
         // The fake ignores this part of the path.
         let version = if sink.has(Edit::Setting) { "v2" } else { "v1" };
         let (other_rows, settle_time) = if self.is_shared {
@@ -162,7 +163,10 @@ sink.url = '{origin}/{version}/{id}'",
 
     async fn tamper(&self, sink: &Sink, key: i64) -> Result<()> {
         self.indexes.edit(&sink.id, sink.view_name(), |documents| {
-            for document in documents.values_mut().filter(|it| it[KEY] == key) {
+            for document in documents
+                .values_mut()
+                .filter(|document| document[KEY] == key)
+            {
                 document[VALUE] = "tampered".into();
             }
         });
@@ -171,7 +175,7 @@ sink.url = '{origin}/{version}/{id}'",
 
     async fn delete_row(&self, sink: &Sink, key: i64) -> Result<()> {
         self.indexes.edit(&sink.id, sink.view_name(), |documents| {
-            documents.retain(|_, it| it[KEY] != key);
+            documents.retain(|_, document| document[KEY] != key);
         });
         Ok(())
     }
@@ -187,14 +191,10 @@ sink.url = '{origin}/{version}/{id}'",
     }
 
     async fn reset_consumer(&mut self) -> Result<()> {
-        for documents in self
-            .indexes
-            .state()
-            .contents
-            .values_mut()
-            .filter(|_| self.is_shared)
-        {
-            documents.retain(|_, document| is_foreign(document));
+        if self.is_shared {
+            for documents in self.indexes.state().contents.values_mut() {
+                documents.retain(|_, document| is_foreign(document));
+            }
         }
         Ok(())
     }
@@ -213,8 +213,10 @@ sink.url = '{origin}/{version}/{id}'",
         let mut state = self.indexes.state();
         let current = std::mem::replace(&mut state.contents, self.backup.clone());
         // A shared target keeps a deleted row that somebody restores, so the checks could not expect the view.
-        for (index, documents) in state.contents.iter_mut().filter(|_| self.is_shared) {
-            documents.retain(|id, _| current[index].contains_key(id));
+        if self.is_shared {
+            for (index, documents) in state.contents.iter_mut() {
+                documents.retain(|id, _| current[index].contains_key(id));
+            }
         }
         Ok(())
     }

@@ -72,7 +72,12 @@ impl Target for OpenSearch {
 
     async fn user_data(&self) -> Result<BTreeMap<String, String>> {
         let documents = self.documents(USER_INDEX).await?.into_iter();
-        let entry = |it: Value| (format!("{USER_INDEX}/{}", it["number"]), it.to_string());
+        let entry = |document: Value| {
+            (
+                format!("{USER_INDEX}/{}", document["number"]),
+                document.to_string(),
+            )
+        };
         Ok(documents.map(entry).collect())
     }
 

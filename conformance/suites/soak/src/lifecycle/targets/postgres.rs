@@ -69,10 +69,8 @@ impl Postgres {
 
     /// Replaces the database `to` with a copy of `from`, which must have no sessions.
     async fn copy(&mut self, from: &str, to: &str) -> Result<()> {
-        let (admin, name) = (
-            self.database.cluster().connect().await?,
-            self.database.name(),
-        );
+        let admin = self.database.cluster().connect().await?;
+        let name = self.database.name();
         self.gate.close();
         for statement in [
             format!(
@@ -177,7 +175,7 @@ impl Target for Postgres {
                     WHERE table_name = 'items' AND column_name = 'note'";
         }
         let rows = self.client.query_typed(&sql, &[]).await?;
-        let mut data: BTreeMap<_, _> = rows.iter().map(|it| (it.get(0), it.get(1))).collect();
+        let mut data: BTreeMap<_, _> = rows.iter().map(|row| (row.get(0), row.get(1))).collect();
         let orders = Value::from(self.read("orders").await?);
         data.insert("the table orders".to_owned(), orders.to_string());
         for row in self.read("items").await? {

@@ -134,7 +134,8 @@ impl Target for Redis {
 
     async fn copy_row(&self, sink: &Sink, _: i64, to: i64) -> Result<()> {
         if sink.has(Edit::Setting) {
-            let (name, key) = (format!("items:{to}"), to.to_string());
+            let name = format!("items:{to}");
+            let key = to.to_string();
             self.server.query::<()>(&["HSET", &name, KEY, &key]).await?;
         }
         self.tamper(sink, to).await

@@ -40,8 +40,10 @@ impl Turbopuffer {
     /// An attribute of the sink's control document.
     async fn control(&self, sink: &Sink, attribute: &str) -> Result<Option<String>> {
         let documents = self.documents("items-control").await?;
-        let document = documents.iter().find(|it| it["id"] == sink.id.as_str());
-        Ok(document.and_then(|it| Some(it[attribute].as_str()?.to_owned())))
+        let document = documents
+            .iter()
+            .find(|document| document["id"] == sink.id.as_str());
+        Ok(document.and_then(|document| Some(document[attribute].as_str()?.to_owned())))
     }
 
     async fn active(&self, sink: &Sink) -> Result<String> {
@@ -62,8 +64,10 @@ impl Turbopuffer {
         }
         let prefix = format!("tenant/{}/", &digest(active)[..20]);
         let documents = self.documents("items-control").await?;
-        let created = documents.iter().filter(|it| it["created"] == true);
-        let tenants = created.filter_map(|it| it["id"].as_str()?.strip_prefix(&prefix));
+        let created = documents
+            .iter()
+            .filter(|document| document["created"] == true);
+        let tenants = created.filter_map(|document| document["id"].as_str()?.strip_prefix(&prefix));
         Ok(tenants.map(|tenant| format!("{active}-{tenant}")).collect())
     }
 
@@ -122,7 +126,10 @@ impl Target for Turbopuffer {
         let mut rows = Vec::new();
         for namespace in self.namespaces(&active).await? {
             let documents = self.documents(&namespace).await?;
-            for document in documents.iter().filter(|it| it["deleted"] == false) {
+            for document in documents
+                .iter()
+                .filter(|document| document["deleted"] == false)
+            {
                 let mut row = Row::from_json(document, value_field(sink))?;
                 if let Some(extra) = &mut row.extra {
                     ensure!(
@@ -181,14 +188,16 @@ impl Target for Turbopuffer {
         if matches!(self.1, Layout::Tenants) {
             return self.tamper(sink, key).await;
         }
-        let (active, id) = (self.active(sink).await?, key.to_string());
+        let active = self.active(sink).await?;
+        let id = key.to_string();
         let mut documents = self.documents(&active).await?.into_iter();
         let mut copy = documents
-            .find(|it| it["id"] == id.as_str())
+            .find(|document| document["id"] == id.as_str())
             .context("no such row")?;
         let fields = copy.as_object_mut().context("no document")?;
         fields.retain(|name, _| !name.starts_with('$'));
-        (copy["id"], copy[KEY]) = (to.to_string().into(), to.into());
+        copy["id"] = to.to_string().into();
+        copy[KEY] = to.into();
         self.write(&active, &json!({ "upsert_rows": [copy] })).await
     }
 

@@ -59,7 +59,9 @@ impl Target for Webhook {
     }
 
     fn config(&self, sink: &Sink) -> String {
-        let (id, address, receiver) = (&sink.id, self.gate.address(sink), sink.receiver());
+        let id = &sink.id;
+        let address = self.gate.address(sink);
+        let receiver = sink.receiver();
         let common = format!(
             "checkpoint.store = 'file:{id}.checkpoint'
 grants.http = ['http://{address}']

@@ -77,7 +77,8 @@ impl<'a> Details<'a> {
         counts_rows: bool,
     ) -> Result<Self, Failure> {
         // Looking at a sink must not replace the failure that has stopped it.
-        let (mut source, mut sink) = (deployment.source(), deployment.unrecorded_sink()?);
+        let mut source = deployment.source();
+        let mut sink = deployment.unrecorded_sink()?;
         let session = deployment.session();
         let standing = mz_sink_driver::standing(&mut source, &mut sink, &session).await;
         let lacks_view = standing.is_err();
@@ -98,7 +99,8 @@ impl<'a> Details<'a> {
         status.set_worker(worker);
         let (stale, skew_ms) = stale_check.run(deployment, &standing).await;
         status.position.stale = stale["text"].as_str().map(String::from);
-        (status.stale, status.position.clock_skew_ms) = (stale, skew_ms);
+        status.stale = stale;
+        status.position.clock_skew_ms = skew_ms;
         let committed = status.found.as_ref().and_then(|found| found.frontier);
         if let Some(committed) = committed.filter(|committed| *committed != CLOSED) {
             status.position.frontier = Some(committed.saturating_add_signed(skew_ms));
@@ -114,11 +116,14 @@ impl<'a> Details<'a> {
             let next = check::next_start(deployment, found, is_valid).await;
             status.recovery = next.map_err(|error| checkpoint_ops::session_failure(&error))?;
         }
-        if let Some(stored) = standing.stored.as_ref().filter(|_| sink.uses_store()) {
+        if let Some(stored) = standing.stored.as_ref()
+            && sink.uses_store()
+        {
             status.delivered = SinkLedger::locate(deployment)?.progress(stored).await;
         }
         if counts_rows && !lacks_view {
-            let (mut source, mut sink) = (deployment.source(), deployment.sink()?);
+            let mut source = deployment.source();
+            let mut sink = deployment.sink()?;
             let rows = mz_sink_driver::count_rows(&mut source, &mut sink, &session).await;
             status.rows = rows.map_err(mz_sink_runtime::verify::failure)?;
         }
@@ -145,12 +150,14 @@ impl<'a> Details<'a> {
             .unwrap_or_default()
             .as_millis() as u64;
         let written = written.map(|written| written.min(now));
-        let lag = committed
-            .filter(|_| !standing.objects.is_empty())
-            .map(|committed| {
+        let lag = if standing.objects.is_empty() {
+            None
+        } else {
+            committed.map(|committed| {
                 let behind = written.map_or(0, |written| written.saturating_sub(committed));
                 Duration::from_millis(behind)
-            });
+            })
+        };
         let readable = standing.frontiers.iter().map(|found| found.read).max();
         let margin = committed.zip(readable).map(|(committed, readable)| {
             i128::from(resume_as_of(committed)) - i128::from(readable)
@@ -162,7 +169,11 @@ impl<'a> Details<'a> {
             is_same_component: found
                 .as_ref()
                 .is_none_or(|found| found.component == deployment.inspection.digest),
-            margin_ms: margin.filter(|_| committed != Some(CLOSED)),
+            margin_ms: if committed == Some(CLOSED) {
+                None
+            } else {
+                margin
+            },
             lacks_view: standing.objects.is_empty(),
             state: Locations::of(deployment, sink, standing)?,
             position: Position {
@@ -200,8 +211,12 @@ impl<'a> Details<'a> {
 
     #[allow(clippy::disallowed_methods, reason = "a guest's text")]
     pub(super) fn text(&self, audience: &Audience) -> String {
-        let worker = self.worker.iter().flat_map(|it| worker_rows(it, audience));
-        let (mut rows, sink_id) = (Vec::new(), ("sink id", one_line(&self.sink_id)));
+        let worker = self
+            .worker
+            .iter()
+            .flat_map(|worker| worker_rows(worker, audience));
+        let mut rows = Vec::new();
+        let sink_id = ("sink id", one_line(&self.sink_id));
         let Some(found) = &self.found else {
             if self.lacks_view {
                 rows.push(("frontier", "unknown while a view is missing".into()));
@@ -290,7 +305,7 @@ impl<'a> Details<'a> {
             reader::line(&message, audience)
         };
         let stuck = self.worker.and_then(|report| report.status.stuck.as_ref());
-        if stuck.is_some_and(|it| it.code == "history-lost") {
+        if stuck.is_some_and(|stuck| stuck.code == "history-lost") {
             return lost("the sink cannot resume");
         }
         match self.history_left_ms {

@@ -104,7 +104,8 @@ impl<'a> Sources<'a> {
             _ => {}
         }
         let mut health = evidence.health(&verdict, audience);
-        let (summary, lag) = (&mut health.reason.summary, evidence.facts.lag);
+        let summary = &mut health.reason.summary;
+        let lag = evidence.facts.lag;
         let lag_ms = lag.map(|lag| lag.as_millis() as u64);
         match (verdict.reason, missing, lag_ms) {
             (Reason::ViewMissing, ..) => {}
@@ -121,7 +122,13 @@ impl<'a> Sources<'a> {
             (State::Behind | State::Stuck, _) | (_, Reason::NoWorker) => current_at.or(entered),
             (_, Reason::Killed) => current_at.max(entered),
             (State::Degraded | State::Unknown, _) => None,
-            _ => entered.filter(|_| !evidence.is_standby),
+            _ => {
+                if evidence.is_standby {
+                    None
+                } else {
+                    entered
+                }
+            }
         };
         Headline {
             verdict,
@@ -133,7 +140,8 @@ impl<'a> Sources<'a> {
 
     /// The route of the last run here, if nothing has claimed the sink since.
     pub(super) fn route_of_last_writer(&self) -> Option<&Route> {
-        let (run, epoch) = (self.last_run.as_ref()?, self.position.as_ref()?.epoch?);
+        let run = self.last_run.as_ref()?;
+        let epoch = self.position.as_ref()?.epoch?;
         (run.epoch == Some(epoch)).then_some(&run.route)
     }
 
@@ -191,15 +199,27 @@ impl<'a> Sources<'a> {
         }
         // The frontier of a view with a refresh schedule does not say when the last run was.
         let committed = frontier.filter(|frontier| *frontier <= self.now + CLOCK_SKEW_MS);
-        let caught_up = last_seen.filter(|_| process == Process::CaughtUp);
+        let caught_up = if process == Process::CaughtUp {
+            last_seen
+        } else {
+            None
+        };
         let facts = &mut evidence.facts;
-        (facts.process, facts.checkpoint) = (process, checkpoint);
+        facts.process = process;
+        facts.checkpoint = checkpoint;
         facts.lag = committed.or(caught_up).map(age);
         facts.may_run_once = position.is_some_and(|position| position.may_run_once);
         if let Some(last) = position.and_then(|position| position.verification.as_ref()) {
             evidence.set_verification(last, audience);
         }
-        (evidence, last_seen.filter(|_| process != Process::Unknown))
+        (
+            evidence,
+            if process == Process::Unknown {
+                None
+            } else {
+                last_seen
+            },
+        )
     }
 
     /// Whether the checkpoint shows a worker that came after `run`.

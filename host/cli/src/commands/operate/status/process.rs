@@ -19,11 +19,17 @@ pub(super) async fn observe(
 ) -> (Option<WorkerReport>, Option<LastRun>) {
     let mut worker = remote::worker_report(sink_id, target, socket).await;
     let is_active = (worker.as_ref()).is_some_and(|report| !report.evidence.is_standby);
-    let Some(run) = run.clone().filter(|_| !is_active) else {
+    if is_active {
+        return (worker, run);
+    }
+    let Some(run) = run.clone() else {
         return (worker, run);
     };
     let run = run.after_next_heartbeat().await;
-    if let Some(standby) = worker.as_mut().filter(|it| it.status.epoch < run.epoch) {
+    if let Some(standby) = worker
+        .as_mut()
+        .filter(|worker| worker.status.epoch < run.epoch)
+    {
         match run.process() {
             Process::Unresponsive => standby.evidence.facts.process = Process::Unresponsive,
             Process::Killed => standby.evidence.facts.process = Process::Exited,

@@ -86,7 +86,8 @@ impl Site {
                     .text()
                     .await
             };
-            let (metrics, sinks) = (get("/metrics").await?, get("/api/v1/sinks").await?);
+            let metrics = get("/metrics").await?;
+            let sinks = get("/api/v1/sinks").await?;
             let status = self
                 .command(&format!("status NAME --server {address}"))
                 .await;
@@ -116,10 +117,8 @@ impl Site {
             samples: Samples::default(),
         };
         for (instance, response) in responses.into_iter().enumerate() {
-            let (labels, response) = (
-                format!("job=\"sinks\",instance=\"{instance}\""),
-                response.and_then(Result::ok),
-            );
+            let labels = format!("job=\"sinks\",instance=\"{instance}\"");
+            let response = response.and_then(Result::ok);
             let up = u8::from(response.is_some()).to_string();
             look.samples.0.insert(format!("up{{{labels}}}"), up);
             let Some((metrics, sinks, status)) = response else {

@@ -135,7 +135,8 @@ impl Site {
         };
         let line = line.replace("NAME", name).replace("SINK", sink);
         let words: Vec<_> = line.split(' ').map(OsStr::new).collect();
-        let (directory, folder) = (self.world.file("directory"), self.world.file(""));
+        let directory = self.world.file("directory");
+        let folder = self.world.file("");
         Host::start_from(
             &directory,
             &words,

@@ -37,7 +37,8 @@ fn the_report_of_an_older_server_decides_the_state() {
     ];
     for (changes, start, reason, is_healthy) in cases {
         let mut status = Status::of(&Record::new("a/s".parse().unwrap(), "s".into(), false));
-        (status.state, status.lag_ms) = ("running".into(), Some(500));
+        status.state = "running".into();
+        status.lag_ms = Some(500);
         let mut fields = json!(status);
         for (name, value) in changes.as_object().unwrap() {
             fields[name] = value.clone();
@@ -67,7 +68,8 @@ fn the_last_run_counts_until_a_later_worker_commits() {
     ];
     for (outcome, epoch, age, start, reason, is_healthy) in cases {
         let mut run = LastRun::default();
-        (run.epoch, run.end) = (Some(1), outcome.map(|outcome| (NOW - 100_000, outcome)));
+        run.epoch = Some(1);
+        run.end = outcome.map(|outcome| (NOW - 100_000, outcome));
         let mut facts = Sources::new(None, Some(run), Duration::from_secs(60));
         facts.position = Some(Position {
             epoch: Some(epoch),
@@ -83,7 +85,8 @@ fn the_last_run_counts_until_a_later_worker_commits() {
 #[test]
 fn a_process_that_is_killed_before_it_records_its_claim_has_no_successor() {
     let mut run = LastRun::default();
-    (run.started_at, run.touched_at) = (NOW - 100_000, NOW - 2_000);
+    run.started_at = NOW - 100_000;
+    run.touched_at = NOW - 2_000;
     let mut facts = Sources::new(None, Some(run), Duration::from_secs(60));
     facts.position = Some(Position {
         epoch: Some(1),
