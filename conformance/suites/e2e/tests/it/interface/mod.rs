@@ -67,11 +67,12 @@ impl Site {
         site
     }
 
-    /// The file of a tenant's sink that writes to `namespace`.
+    /// The file of a tenant's sink that writes to `namespace`. Its unwatched key gives `check` a
+    /// finding with a remedy.
     fn sink(&self, namespace: &str) -> String {
         format!(
             "component.file = 'builtin:turbopuffer'\ncommit.idle_interval = '100ms'\n\
-             source = {{ object = 'materialize.public.t', key = ['k'] }}\n\
+             source = {{ object = 'materialize.public.t', key = ['k'], key_check = 'warn' }}\n\
              retry = {{ attempts = 1, min_backoff = '10ms', max_backoff = '10ms' }}\n\
              [sink]\nbase_url = '{}'\nnamespace = '{namespace}'\nmax_request_bytes = 65536\n",
             self.world.turbopuffer.url()
