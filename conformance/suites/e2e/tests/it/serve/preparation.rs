@@ -130,7 +130,7 @@ G; secrets.key.command = ['echo', 'c2lnbmluZy1rZXktb2YtdGhlLXRlc3QtMDEy']; SIGNI
 G; secrets.key.command = ['echo', 'c2lnbmluZy1rZXktb2YtdGhlLXRlc3QtMDEy']; SIGNING | sink.url = 'HOOK/b' | error | may only reach
 G; materialize.url = 'postgres://127.0.0.1:1/a?sslmode=bogus' | U | error | sslmode
 G; sessions = 1 | U | error | needs 2 connections
-G; sessions = 2 | U | warning | for key watches
+G; sessions = 2 | U; source.key_check = 'trust' | ok |
 G; sessions = 'many' | U | error | sessions
 G | U; sink.metod = 'PUT' | error | rename it to `method`
 G | sink.method = 'PUT' | error | sink.url
