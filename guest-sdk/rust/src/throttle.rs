@@ -158,7 +158,7 @@ impl Throttle {
         state.all_successes += 1;
         state.successes += 1;
         if state.successes >= state.limit && state.limit < self.max_in_flight {
-            state.limit = state.limit + 1;
+            state.limit += 1;
             state.successes = 0;
         }
     }

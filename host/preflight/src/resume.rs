@@ -125,7 +125,7 @@ fn explain(
         return Finding::ok("resume", &name, text);
     }
     let reason = match (cause, changes.last()) {
-        (Cause::HistoryLost(_), _) => format!(
+        (Cause::HistoryLost, _) => format!(
             "its history reaches back to {}, but the last commit is before that ({frontier})",
             read.unwrap_or_default()
         ),
@@ -139,12 +139,12 @@ fn explain(
         _ => "it is not the object that the checkpoint was written for".into(),
     };
     match (recovery, cause) {
-        (Recovery::Stop, Cause::HistoryLost(_)) => {
+        (Recovery::Stop, Cause::HistoryLost) => {
             let remedy = "set source.on_history_loss, or run `mz-wasm-sink resnapshot`";
             bad(Level::Error, &format!("{reason}; {remedy}"))
         }
         (Recovery::Stop, _) => bad(Level::Error, &format!("{reason}; a run {effect}")),
-        (_, Cause::HistoryLost(_)) => bad(Level::Warning, &format!("{reason}; a run {effect}")),
+        (_, Cause::HistoryLost) => bad(Level::Warning, &format!("{reason}; a run {effect}")),
         _ => bad(Level::Warning, &format!("{reason}, so a run {effect}")),
     }
 }

@@ -404,7 +404,7 @@ impl BenchFeed {
                 retracted = true;
             } else {
                 self.change(out, time.as_bytes(), 1, id, version + 1);
-                next = next + 1;
+                next += 1;
                 retracted = false;
             }
         }

@@ -198,7 +198,7 @@ impl RecordingFeed {
             if cycle >= self.as_of.0 {
                 return self.after_as_of();
             }
-            cycle = cycle + 1;
+            cycle += 1;
             row = 0;
         }
     }

@@ -77,7 +77,7 @@ impl Source for NameSource {
             }
         }
         self.sent = current;
-        self.time = self.time + 1;
+        self.time += 1;
         rows.push(self.row(&["t"]));
         block.rows = rows;
         Ok(BlockEnd::Complete)

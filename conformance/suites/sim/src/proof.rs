@@ -12,7 +12,7 @@ use mz_sink_core::dead_letter::{Entry, Letters};
 use mz_sink_core::session::SessionError;
 use mz_sink_core::types::{Column, View};
 use mz_sink_driver::{
-    Page, ReadBack, VerifyFailure, VerifyOptions, VerifyProgress, verify as compare,
+    Page, ReadBack, VerifyFailure, VerifyLimits, VerifyOptions, VerifyProgress, verify as compare,
 };
 use mz_sink_replay::wrong_row;
 use serde_json::json;
@@ -58,6 +58,7 @@ pub(crate) async fn verify(sim: Shared, target: TargetId) -> Result<Counts, Veri
         is_transactional: sim.state().profile.kind == Kind::Transactional,
         rejected: &rejected,
     };
+    let limits = VerifyLimits::default();
     let progress = VerifyProgress::default();
     let verified = compare(
         &mut source,
@@ -65,6 +66,7 @@ pub(crate) async fn verify(sim: Shared, target: TargetId) -> Result<Counts, Veri
         &mut starting.sink,
         &starting.config,
         &options,
+        &limits,
         &progress,
     );
     let verified = verified.await;

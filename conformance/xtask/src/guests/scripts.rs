@@ -215,7 +215,7 @@ impl Script {
 
 /// Builds a project as `mz-wasm-sink build` does, with a compiler in this folder.
 fn compile(project: &Path, component: &Path, compiler: &Path) -> Result<()> {
-    mz_sink_project::build_with(project, Some(component), Some(compiler))?;
+    mz_sink_project::build(project, Some(component), Some(compiler))?;
     check_world(&fs::read(component)?)
 }
 

@@ -344,7 +344,7 @@ impl<'a, H: Http + Clock + Log, T> Endpoint<'a, H, T> {
     fn pass_test(&mut self, mut job: Job<'a, T>) {
         let history = &mut job.history;
         let texts = job.texts.len();
-        history.tests_due = history.tests_due - 1;
+        history.tests_due -= 1;
         history.failed_tests = 0;
         if history.tests_due == 0 {
             self.requests.throttle.succeeded();

@@ -101,7 +101,7 @@ impl State {
         if self.accepted > 0 || self.last_burst.is_none() {
             self.last_burst = Some(self.accepted);
         }
-        self.epoch = self.epoch + 1;
+        self.epoch += 1;
         self.in_flight = 0;
         self.accepted = 0;
         let estimate = (self.estimate.take())

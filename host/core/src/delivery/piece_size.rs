@@ -281,8 +281,8 @@ mod tests {
                 window = quota;
             } else {
                 size.delivered(rows, Some(traffic));
-                left = left - rows;
-                window = window - cost(rows);
+                left -= rows;
+                window -= cost(rows);
             }
         }
         (pieces, traffic.requests)

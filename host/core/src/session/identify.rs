@@ -200,12 +200,10 @@ impl Session {
             annotations.removed.contains(&new.name) || admission.removed.iter().any(is_same)
         };
         let known = current.iter().map(|view| &view.identity).filter(is_known);
-        let known = if self.spec.sends_events() {
-            known
-        } else {
-            None
-        };
-        let previous = Vec::from_iter(stored.views.iter().chain(known).cloned());
+        let mut previous = stored.views.clone();
+        if self.spec.sends_events() {
+            previous.extend(known.cloned());
+        }
         self.apply(&previous, &current);
         for (index, current) in current.iter().enumerate() {
             if annotations.resync.contains(&current.view.name) {

@@ -8,6 +8,7 @@ use mz_sink_core::batch::{BatchRows, Failure, SinkError};
 use mz_sink_core::catalog::Table;
 use mz_sink_core::chunk::Value;
 use mz_sink_core::decode::Fields;
+use mz_sink_core::recovery::{Settings, SinkSpec};
 use mz_sink_core::retry::RetryPolicy;
 use mz_sink_core::server_error::{ErrorKind, ServerError};
 use mz_sink_core::session::{Outcome, SessionConfig, ViewConfig};
@@ -368,7 +369,8 @@ impl World {
             shutdown,
             sink_threads: None,
         };
-        run([source, beside], target, options)
+        let spec = SinkSpec::of(&options.session, Settings::default());
+        run([source, beside], target, options, spec, Default::default())
     }
 
     pub fn rows(&self) -> Vec<(u64, String)> {

@@ -107,6 +107,7 @@ impl Configured {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(clippy::large_enum_variant, reason = "a start has only one")]
 pub(super) enum Stored {
     /// The checkpoint has not been read, and neither the target nor Materialize has been contacted.
     Unread,

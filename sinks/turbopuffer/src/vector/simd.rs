@@ -18,7 +18,7 @@ pub(super) fn parse_fractions(text: &mut &[u8], numbers: &mut [[u8; 4]]) -> usiz
         };
         *slot = number.to_le_bytes();
         rest = &rest[len + 1..];
-        count = count + 1;
+        count += 1;
     }
     *text = rest;
     count

@@ -286,7 +286,7 @@ impl Case {
     /// Checks a process that was to bring the target to the rows `goal`.
     fn judge(&mut self, name: &'static str, end: &End, log: &Log, goal: Rows) -> Attempt {
         self.requests = log.traffic.mutations;
-        self.processes = self.processes + 1;
+        self.processes += 1;
         let letters = self.deployment.letters();
         if let Some(trace) = &mut self.trace {
             let requests: Vec<_> = log.requests.iter().map(ToString::to_string).collect();

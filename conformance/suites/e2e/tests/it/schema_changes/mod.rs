@@ -220,7 +220,7 @@ impl Deployed {
             let later = time + 1..time + 3_600_000;
             if let Some(frontier) = frontier.filter(|frontier| later.contains(frontier)) {
                 time = frontier;
-                commits = commits + 1;
+                commits += 1;
             }
         }
     }
