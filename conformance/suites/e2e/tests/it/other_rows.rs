@@ -398,7 +398,10 @@ async fn the_kit_tests_both_ways_of_taking_a_snapshot() {
 async fn a_later_snapshot_refuses_rows_that_a_comparison_or_a_changed_number_puts_in_doubt() {
     for (flags, code) in [
         ("", 1),
-        (" --set sink.table=202 --set verify.on_start=false", 0),
+        (
+            " --sink-id s --set sink.table=202 --set verify.on_start=false",
+            0,
+        ),
     ] {
         let fixture = Fixture::new(Quirks::default()).await;
         let run = "run --once --other-rows refuse";
