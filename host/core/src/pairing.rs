@@ -51,6 +51,25 @@ pub fn of_unknown_kind(chunk: &Chunk) -> Chunk {
     without_before(chunk, "unknown")
 }
 
+/// Adds the pairing columns to `change`, a chunk of one row, as if it replaced the only row of `before`.
+pub fn of_change(view: &View, before: Option<&Chunk>, change: Chunk) -> Chunk {
+    let mut added = AddedColumns::new();
+    let mut previous = Vec::new();
+    let mut changed = Vec::new();
+    if let Some(before) = before {
+        json::RowWriter::new(view, false).write_row(before, 0, &mut previous);
+        if change.op(0) == Op::Delete {
+            added.push([Some(b"delete"), Some(&previous), None]);
+        } else {
+            write_changed(view, (before, 0), (&change, 0), &mut changed);
+            added.push([Some(b"update"), Some(&previous), Some(&changed)]);
+        }
+    } else {
+        added.push([Some(b"insert"), None, None]);
+    }
+    added.append_to(change)
+}
+
 fn without_before(chunk: &Chunk, kind: &str) -> Chunk {
     let mut added = AddedColumns::new();
     for _ in 0..chunk.rows() {
@@ -260,7 +279,7 @@ impl Pairs {
             before.clear();
             if let Ok(old_row) = replaced.binary_search(&link) {
                 writer.write_row(&old, old_row, &mut before);
-                self.write_changed((&old, old_row), (&rows, row), &mut changed);
+                write_changed(&self.view, (&old, old_row), (&rows, row), &mut changed);
                 added.push([Some(b"update"), Some(&before), Some(&changed)]);
             } else if rows.op(row) == Op::Delete {
                 writer.write_row(&rows, row, &mut before);
@@ -297,23 +316,23 @@ impl Pairs {
         }
         Ok(rows)
     }
+}
 
-    /// Replaces `out` with a JSON array of the names of the columns that differ.
-    fn write_changed(&self, old: (&Chunk, usize), new: (&Chunk, usize), out: &mut Vec<u8>) {
-        out.clear();
-        out.push(b'[');
-        for (at, column) in self.view.columns.iter().enumerate() {
-            let is_same = match (old.0.columns[at].get(old.1), new.0.columns[at].get(new.1)) {
-                // Use `total_cmp` so that the comparison agrees with the printed values: NaN equals
-                // NaN, and -0 differs from 0.
-                (Value::Float(a), Value::Float(b)) => a.total_cmp(&b).is_eq(),
-                (a, b) => a == b,
-            };
-            if !is_same {
-                out.extend((out.len() > 1).then_some(b','));
-                json::write_string(column.name.as_bytes(), out);
-            }
+/// Replaces `out` with a JSON array of the names of the columns that differ.
+fn write_changed(view: &View, old: (&Chunk, usize), new: (&Chunk, usize), out: &mut Vec<u8>) {
+    out.clear();
+    out.push(b'[');
+    for (at, column) in view.columns.iter().enumerate() {
+        let is_same = match (old.0.columns[at].get(old.1), new.0.columns[at].get(new.1)) {
+            // Use `total_cmp` so that the comparison agrees with the printed values: NaN equals
+            // NaN, and -0 differs from 0.
+            (Value::Float(a), Value::Float(b)) => a.total_cmp(&b).is_eq(),
+            (a, b) => a == b,
+        };
+        if !is_same {
+            out.extend((out.len() > 1).then_some(b','));
+            json::write_string(column.name.as_bytes(), out);
         }
-        out.push(b']');
     }
+    out.push(b']');
 }

@@ -182,7 +182,7 @@ async fn attempt<C: Source, S: Sink>(
         let opened = open(source, writer, config).await?;
         let opened = opened.ok_or(ReplayError::NothingCommitted)?;
         let replayed = read_all(source, &shared, job, &opened, entries, share).await?;
-        let (events, current, mut follow_ups) = split_events(replayed, config, &opened);
+        let (events, current, mut follow_ups) = split_events(replayed, job, &opened);
         let following = Vec::from_iter(events.iter().filter_map(|run| follow_ups.after(run)));
         let mut replayed = [events, following, current].concat();
         follow_up::settle(&mut replayed);
@@ -210,7 +210,7 @@ async fn attempt<C: Source, S: Sink>(
         };
         let replayed = claim.renew_during(&shared, read).await??;
         let writer = shared.get_mut();
-        let (events, current, mut follow_ups) = split_events(replayed, config, &opened);
+        let (events, current, mut follow_ups) = split_events(replayed, job, &opened);
         let mut write = GroupWrite {
             writer,
             job,
@@ -246,15 +246,21 @@ async fn attempt<C: Source, S: Sink>(
 }
 
 /// Separates the original events from the views' current rows, which are newer and are written later.
-fn split_events(
+fn split_events<S>(
     replayed: Vec<Replayed>,
-    config: &SessionConfig,
+    job: &Job<'_, S>,
     opened: &Opened,
 ) -> (Vec<Replayed>, Vec<Replayed>, FollowUps) {
     let groups = replayed.into_iter();
     let (mut events, mut current): (Vec<_>, Vec<_>) =
         groups.partition(|group| group.events.is_some());
-    let follow_ups = FollowUps::plan(&config.sink_id, &opened.views, &mut events, &mut current);
+    let follow_ups = FollowUps::plan(
+        &job.config.sink_id,
+        &opened.views,
+        &mut events,
+        &mut current,
+        job.options.pairs_rows,
+    );
     (events, current, follow_ups)
 }
 
@@ -305,10 +311,12 @@ impl<S: Sink> GroupWrite<'_, '_, S> {
             // These are the view's current rows, not original events, so their kind of change is
             // unknown. This happens, for example, if the dead letters predate the sink's use of
             // previous rows.
-            None if job.options.pairs_rows => chunks
-                .iter()
-                .map(|chunk| pairing::of_unknown_kind(chunk).into())
-                .collect(),
+            None if job.options.pairs_rows && !replayed.iter().any(|group| group.is_paired) => {
+                chunks
+                    .iter()
+                    .map(|chunk| pairing::of_unknown_kind(chunk).into())
+                    .collect()
+            }
             _ => chunks,
         };
         let entries = replayed.iter().flat_map(|group| &group.entries);

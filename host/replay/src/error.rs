@@ -152,8 +152,8 @@ impl std::fmt::Display for Stays {
                  with `mz-wasm-sink dlq show`, check the record in the target, and then discard it"
             }
             Self::NoFollowUp => {
-                "the event was sent, but it is outdated, and the sink rejected the current row that must \
-                 follow it; fix the receiver, and replay it again"
+                "the event was sent, but it is outdated, and the current row that must follow it was \
+                 rejected or is duplicated; fix the receiver or the view, and replay it again"
             }
             Self::NullKey => {
                 "the object still holds a row with NULL in its key; change that, or discard it"

@@ -15,10 +15,10 @@ use std::sync::Arc;
 
 use mz_sink_core::chunk::Chunk;
 use mz_sink_core::dead_letter::Entry;
-use mz_sink_core::keys;
-use mz_sink_core::types::View;
+use mz_sink_core::types::{Envelope, View};
+use mz_sink_core::{keys, pairing};
 
-use super::{Replayed, Stays};
+use super::{Replayed, Stays, kept};
 
 /// The category of a placeholder.
 const PLACEHOLDER: &str = "mz:follow-up";
@@ -35,13 +35,31 @@ pub(super) fn placeholder(event: &Entry) -> Entry {
     }
 }
 
+/// Describes `current` as a change of the row that `event` leaves at the receiver. A condition on
+/// previous rows then treats it like any other change.
+fn paired(event: &Entry, view: &View, current: Chunk) -> Chunk {
+    if event.change.op == "delete" {
+        return pairing::of_change(view, None, current);
+    }
+    let mut before = current.empty_like();
+    match kept::push_change(&mut before, view, Envelope::Upsert, event) {
+        Ok(()) => pairing::of_change(view, Some(&before), current),
+        // The view has other columns now.
+        Err(_) => pairing::of_unknown_kind(&current),
+    }
+}
+
 /// The rows that must follow the outdated events of one replay.
 #[derive(Default)]
 pub struct FollowUps {
     /// Each row with its placeholder, by the id of the event that it follows.
     rows: BTreeMap<String, (Entry, Chunk)>,
-    /// The correlation keys of which the receiver has accepted an event.
-    accepted: BTreeSet<String>,
+    /// The ids of the events whose keys have no single current row.
+    unread: BTreeSet<String>,
+    /// The correlation keys of the events that were sent.
+    sent: BTreeSet<String>,
+    /// Whether the sink gets previous rows.
+    pairs_rows: bool,
 }
 
 impl FollowUps {
@@ -52,14 +70,19 @@ impl FollowUps {
         views: &[View],
         events: &mut [Replayed],
         current: &mut [Replayed],
+        pairs_rows: bool,
     ) -> Self {
-        let mut follow_ups = Self::default();
+        let mut follow_ups = Self {
+            pairs_rows,
+            ..Self::default()
+        };
         for group in current {
             follow_ups.take_from(group, sink_id, &views[group.view as usize]);
         }
         for group in events {
             for entry in &group.entries {
-                if follow_ups.rows.contains_key(&entry.id) {
+                if follow_ups.rows.contains_key(&entry.id) || follow_ups.unread.contains(&entry.id)
+                {
                     group.stays.insert(entry.id.clone(), Stays::NoFollowUp);
                 }
             }
@@ -89,7 +112,10 @@ impl FollowUps {
                     if !event.has_values(view, &chunk, row) {
                         // A rejection names the key as the view spells it now.
                         event.key.clone_from(&key);
-                        let current = chunk.slice(row..row + 1);
+                        let mut current = chunk.slice(row..row + 1);
+                        if self.pairs_rows {
+                            current = paired(&event, view, current);
+                        }
                         self.rows.insert(event.id.clone(), (event, current));
                     }
                 }
@@ -98,32 +124,28 @@ impl FollowUps {
                 group.rows.push(Arc::new(of_letters));
             }
         }
+        self.unread
+            .extend(placeholders.into_values().map(|event| event.id));
     }
 
     /// Returns the rows that must follow the events that were just `sent`. A key needs none if the
-    /// receiver has rejected all of its events.
+    /// receiver has rejected its only event. A rejection does not show which of several it has hit.
     pub fn after(&mut self, sent: &Replayed) -> Option<Replayed> {
         let mut placeholders = Vec::new();
         let mut rows: Option<Chunk> = None;
         for event in &sent.entries {
-            if sent.stays(event) != Some(Stays::EventRefused) {
-                self.accepted.insert(event.key.clone());
-            }
+            let is_first = self.sent.insert(event.key.clone());
             if let Some((placeholder, row)) = self.rows.remove(&event.id)
-                && self.accepted.contains(&event.key)
+                && !(is_first && sent.stays(event) == Some(Stays::EventRefused))
             {
                 placeholders.push(placeholder);
                 let rows = rows.get_or_insert_with(|| row.empty_like());
                 rows.push_from(&row, 0);
             }
         }
-        let rows = vec![rows?];
-        Some(Replayed::new(
-            sent.view,
-            placeholders,
-            rows,
-            BTreeMap::new(),
-        ))
+        let mut following = Replayed::new(sent.view, placeholders, vec![rows?], BTreeMap::new());
+        following.is_paired = self.pairs_rows;
+        Some(following)
     }
 }
 

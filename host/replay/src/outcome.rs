@@ -25,6 +25,8 @@ pub struct Replayed {
     /// separate write. Internal.
     #[doc(hidden)]
     pub events: Option<EventForm>,
+    /// Whether `rows` are current rows that already have the columns of previous rows.
+    pub is_paired: bool,
     /// Maps each written row to the dead letters that it resolves. Both are identified by id or by
     /// correlation key.
     pub(super) stands_for: BTreeMap<String, Vec<String>>,
@@ -78,6 +80,7 @@ impl Replayed {
             rows: chunks.map(Arc::new).collect(),
             stays,
             events: None,
+            is_paired: false,
             stands_for: BTreeMap::new(),
             unrepeatable: None,
             view,

@@ -54,7 +54,8 @@ pub struct ReplayOptions {
 }
 
 impl ReplayOptions {
-    pub(super) fn sends_events(self, config: &SessionConfig) -> bool {
+    /// Whether dead letters are replayed as their original events.
+    pub fn sends_events(self, config: &SessionConfig) -> bool {
         config.guarantee == Guarantee::AtLeastOnce && !self.stores_state
     }
 }

@@ -154,12 +154,21 @@ pub async fn replay_into(
         ..ReplayOptions::default()
     };
     let count = chosen.len();
+    // An old event makes the receiver wrong until the current row has followed it, even if this
+    // process dies in between.
+    let sends_events = options.sends_events(&deployment.session()) || options.pairs_rows;
+    let superseded =
+        (sends_events && !is_dry_run).then(|| delivered::reopen(&deployment.config, &chosen));
     let mut delivered = Vec::new();
     let hooks = RepairHooks {
         delivered: Some(&mut delivered),
         ..RepairHooks::default()
     };
     let outcome = rewrite(deployment, chosen, options, hooks).await;
+    let has_written = outcome.is_ok() || !delivered.is_empty();
+    if !has_written && let Some(superseded) = superseded {
+        delivered::restore(&deployment.config, superseded);
+    }
     let done: BTreeSet<_> = replayed_entries(outcome.as_ref().unwrap_or(&delivered))
         .filter(|(replayed, entry)| replayed.stays(entry).is_none())
         .map(|(_, entry)| entry.id.clone())

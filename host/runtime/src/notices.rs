@@ -398,6 +398,11 @@ fn object_changed(sink_id: &str, object: &str, change: &Change) {
             %object,
             "taking a snapshot, because this release of Materialize may print other keys"
         ),
+        Change::OtherViewReturned => tracing::info!(
+            %sink_id,
+            %object,
+            "taking a snapshot, because the deletes of a view that was added again may remove its records"
+        ),
         Change::Refollowed { from, to } => tracing::warn!(
             %sink_id,
             %object,

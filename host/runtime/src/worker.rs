@@ -86,7 +86,7 @@ impl Worker {
         })?;
         let mut dead_letters = WorkerDeadLetters::new(config, deployment.state()?.clone())?;
         if deployment.session().envelope == Envelope::Upsert || deployment.pairs_rows() {
-            dead_letters.track_deliveries();
+            dead_letters.track_deliveries(deployment.session().guarantee);
         }
         Ok(Self {
             dead_letters: Arc::new(dead_letters),

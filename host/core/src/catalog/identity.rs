@@ -42,6 +42,8 @@ pub enum Change {
     /// differently.
     #[doc(hidden)]
     Respelled,
+    /// Another view of a leased sink was added again, and its deletes may remove this view's records.
+    OtherViewReturned,
     /// The view was added to the sink.
     Added,
     /// The view was removed from the sink.
@@ -90,6 +92,7 @@ impl Reconciled {
                 Change::Refollowed { .. }
                     | Change::SnapshotAsked
                     | Change::Respelled
+                    | Change::OtherViewReturned
                     | Change::Added
                     | Change::Followed {
                         takes_snapshot: true,

@@ -80,7 +80,8 @@ pub struct Annotations {
     /// The views whose resync may have begun but has not been committed.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) resync: BTreeSet<String>,
-    /// The names of up to 100 removed views. An event sink may not omit their snapshots.
+    /// The names of up to 100 removed views. If one returns, an event sink may not omit its snapshot,
+    /// and a leased sink writes its other views again.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) removed: BTreeSet<String>,
     /// The timestamp of each view's last snapshot, recorded under the diff envelope. A snapshot

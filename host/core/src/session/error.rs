@@ -160,7 +160,7 @@ pub enum SessionError {
         /// What the command does differently, such as `changes sink.when`.
         change: String,
     },
-    /// A new sink differs from a sink on this machine only in the query of its URL.
+    /// A new sink differs from a sink on this machine only in the query of its URL, or in its first view.
     #[doc(hidden)]
     UrlQueryChanged {
         /// The id that the command has derived.

@@ -277,9 +277,9 @@ let minutes = minutes % 60;
                 [text(shell_word(sink_id))],
             ),
             Self::UrlQueryChanged { sink_id, earlier_flags } => Message::new(
-                "a sink on this machine differs from this one only in the query of its URL. A new \
-                 sink would send all rows again, and never the deletes that are due; nothing was \
-                 changed",
+                "a sink on this machine differs from this one only in the query of its URL or in its \
+                 first view. A new sink would send all rows again, and never the deletes that are due; \
+                 nothing was changed",
             )
             .advise_with(
                 "To continue that sink, as after rotating a token, add {} from now on. For a second \

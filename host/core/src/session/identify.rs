@@ -174,17 +174,24 @@ impl Session {
         } else {
             None
         };
+        // A view that returns sends the deletes that it has missed. If the views share a collection,
+        // those can hit rows that have moved to another view meanwhile.
+        let returns = |view: &Reconciled| annotations.removed.contains(&view.view.name);
+        let is_leased = self.spec.settings.schema.leased_target().is_some();
+        let has_late_deletes = is_leased && current.iter().any(returns);
         for view in &mut current {
             self.reader.forecast().classify(stored, view);
             let respells =
                 |current| spelling::respells(&view.view, self.config.envelope, recorded, current);
-            let is_stale = is_superseded || release.is_some_and(respells);
+            let is_stale = is_superseded || has_late_deletes || release.is_some_and(respells);
             if is_stale && stored.frontier.is_some() && !view.needs_snapshot() {
                 // Force a snapshot, because a resync would trust a ledger that is stale.
                 view.changes
                     .retain(|change| !matches!(change, Change::Swapped { .. }));
                 view.changes.push(if is_superseded {
                     Change::SnapshotAsked
+                } else if has_late_deletes {
+                    Change::OtherViewReturned
                 } else {
                     Change::Respelled
                 });

@@ -20,7 +20,7 @@ use crate::state::failure_file;
 
 /// The timestamp below which the dead letters of a row are closed, by its correlation key. A key that begins
 /// with [`VIEW_PREFIX`] has the frontier below which the target had every row of that view.
-type Deliveries = BTreeMap<String, Timestamp>;
+pub(super) type Deliveries = BTreeMap<String, Timestamp>;
 
 const VIEW_PREFIX: &str = "view:";
 
@@ -71,6 +71,34 @@ pub(crate) fn record_complete_view(config: &Config, view: &str, frontier: Fronti
     write(config, &deliveries);
 }
 
+/// Opens the dead letters `entries` again, and returns what [`restore`] needs to undo that. Does blocking
+/// I/O.
+pub(super) fn reopen(config: &Config, entries: &[Entry]) -> Deliveries {
+    let mut deliveries = read(config);
+    let removed = entries
+        .iter()
+        .filter_map(|entry| deliveries.remove_entry(&entry.key));
+    let removed = Deliveries::from_iter(removed);
+    if !removed.is_empty() {
+        write(config, &deliveries);
+    }
+    removed
+}
+
+/// Undoes [`reopen`]. Does blocking I/O.
+pub(super) fn restore(config: &Config, mut removed: Deliveries) {
+    if !removed.is_empty() {
+        removed.extend(read(config));
+        write(config, &removed);
+    }
+}
+
+/// Whether the sink omits some changes. A later change may then count as delivered, although the
+/// receiver has nothing in place of the rejected one.
+fn omits_changes(config: &Config) -> bool {
+    !config.sink["when"].is_null() || config.sink["deletes"] == "ignore"
+}
+
 /// Forgets what comparisons have found from `time` on. After the import of an older checkpoint, such
 /// changes are written again and can be rejected this time.
 fn rewind(deliveries: &mut Deliveries, time: Timestamp) {
@@ -85,8 +113,8 @@ fn rewind(deliveries: &mut Deliveries, time: Timestamp) {
 /// I/O.
 #[doc(hidden)]
 pub fn delivered_since(config: &Config, entries: &[Entry]) -> Vec<bool> {
-    if entries.is_empty() {
-        return Vec::new();
+    if entries.is_empty() || omits_changes(config) {
+        return vec![false; entries.len()];
     }
     let deliveries = read(config);
     let flags = entries.iter().map(|entry| is_delivered(&deliveries, entry));

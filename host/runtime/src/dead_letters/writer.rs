@@ -9,6 +9,7 @@ use mz_sink_config::Config;
 use mz_sink_core::chunk::Chunk;
 use mz_sink_core::dead_letter::Refused;
 use mz_sink_core::duplicates::ResolvedViolations;
+use mz_sink_core::types::Guarantee;
 use mz_sink_core::types::View;
 use mz_sink_driver::{DeadLetters, FileDeadLetters, LogDeadLetters};
 
@@ -65,8 +66,12 @@ impl WorkerDeadLetters {
     }
 
     /// Tracks which rejected rows are delivered later.
-    pub(crate) fn track_deliveries(&mut self) {
-        self.open_keys = Some(Arc::new(OpenKeys::new(self.state.clone())));
+    pub(crate) fn track_deliveries(&mut self, guarantee: Guarantee) {
+        let repeats_snapshots = guarantee != Guarantee::AtLeastOnce && !self.state.is_leased();
+        self.open_keys = Some(Arc::new(OpenKeys::new(
+            self.state.clone(),
+            repeats_snapshots,
+        )));
     }
 
     /// Opens the dead-letter store, or returns the one that is already open. The worker must have

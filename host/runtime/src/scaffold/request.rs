@@ -312,6 +312,14 @@ impl Request<'_> {
                 "note     the component declares no setting for --to, so it is only granted".into(),
             );
         }
+        // Another body can be a correction or a second job, and only the operator knows which.
+        if self.overrides.sink_id().is_none() && self.overrides.sets("sink.body") {
+            lines.push(
+                "note     commands that differ only in sink.body share a checkpoint; give a second job \
+                 its own --sink-id"
+                    .into(),
+            );
+        }
         lines
     }
 }

@@ -164,8 +164,8 @@ pub(super) struct Facts {
     pub(super) named_dead_letters: Option<NamedDeadLetters>,
     /// The records of the other sink ids that belong to the same user or tenant.
     pub(super) neighbors: Vec<Record>,
-    /// The neighbor that this command probably means, although another query in its URL has
-    /// derived a new sink id.
+    /// The neighbor that this command probably means, although another query in its URL or another
+    /// first view has derived a new sink id.
     pub(super) predecessor: Option<Record>,
 }
 
@@ -289,7 +289,7 @@ impl Facts {
         }
         self.checkpoint = claimed.map_or(Stored::Missing, Stored::Found);
         let similar = self
-            .same_but_for_url_query()
+            .same_but_for_id()
             .filter(|other| other.may_have_committed());
         self.predecessor = similar
             .max_by_key(|other| record::modified(&other.path))

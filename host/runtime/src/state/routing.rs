@@ -26,6 +26,12 @@ pub(super) const OBJECT: &str = "source.object";
 /// interrupted snapshot.
 const EVENT_SELECTORS: [&str; 4] = ["delete", "deletes", "snapshot", "when"];
 
+/// Begins the name under which the value of an event sink's header is recorded.
+const HEADER_PREFIX: &str = "sink.headers.";
+
+/// The words of headers that hold a credential or describe the body, besides [`CONTENT_WORDS`].
+const PLAIN_HEADER_WORDS: [&str; 5] = ["accept", "content", "cookie", "key", "signature"];
+
 /// The last words of the names of settings that filter rows.
 const FILTER_WORDS: [&str; 4] = ["condition", "filter", "when", "where"];
 
@@ -124,6 +130,15 @@ impl Routes {
             }
             rules.record(name, &shared, &mut routes.current.settings);
         }
+        for (name, value) in entries(&config.sink["headers"]) {
+            if sends_events && may_name_destination(name) {
+                let setting = format!("{HEADER_PREFIX}{}", name.to_lowercase());
+                routes
+                    .current
+                    .settings
+                    .insert(setting, digest(&value.to_string()));
+            }
+        }
         for (name, property) in entries(&schema["properties"]) {
             rules.record(name, &property["default"], &mut routes.defaults);
         }
@@ -148,7 +163,10 @@ impl Routes {
             for name in then.keys().chain(now.keys()) {
                 let default = self.defaults.get(name);
                 let differs = then.get(name).or(default) != now.get(name).or(default);
-                if differs && !self.exempt.contains(name) {
+                // Adding or removing a header tunes a sink, whereas another value can name another tenant.
+                let is_in_both = then.contains_key(name) && now.contains_key(name);
+                let is_tuning = name.starts_with(HEADER_PREFIX) && !is_in_both;
+                if differs && !is_tuning && !self.exempt.contains(name) {
                     changed.insert(name.clone());
                 }
             }
@@ -288,6 +306,12 @@ fn ends_with(name: &str, list: &[&str]) -> bool {
 
 fn is_content(name: &str) -> bool {
     has_word(name, &CONTENT_WORDS) || words(name).concat().contains("apikey")
+}
+
+fn may_name_destination(header: &str) -> bool {
+    !(is_content(header)
+        || has_word(header, &TUNING_WORDS)
+        || has_word(header, &PLAIN_HEADER_WORDS))
 }
 
 /// Returns whether the name alone says that a setting filters rows or names a destination.

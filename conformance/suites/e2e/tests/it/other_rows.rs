@@ -252,7 +252,7 @@ async fn a_snapshot_after_a_crash_reports_a_key_that_it_may_have_put() {
     fixture
         .run(KEEP)
         .await
-        .assert(0, &["possible-leftover", "matches its view"]);
+        .assert(4, &["possible-leftover", "matches its view"]);
     assert_eq!(fixture.keys("main"), "a b x");
 
     fixture
@@ -444,7 +444,7 @@ async fn a_record_is_not_deleted_for_a_row_that_the_target_has_never_accepted() 
         "DELETE FROM t".into(),
     ] {
         fixture.sql(&change).await;
-        fixture.run(KEEP).await.assert(0, &["dead letters"]);
+        fixture.run(KEEP).await.assert_caught_up();
     }
     assert_eq!(fixture.keys("main"), "c");
     fixture.tick().await;

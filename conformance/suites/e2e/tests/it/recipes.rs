@@ -151,9 +151,9 @@ async fn clickhouse_rejects_one_bad_row_and_keeps_no_table_of_a_test() {
         .sql(&format!("INSERT INTO customers VALUES {rows}"))
         .await;
     let loaded = recipe.run("run --once").await;
-    loaded.assert(0, &["retries=0", "dead_letters=1"]);
+    loaded.assert(4, &["retries=0", "dead_letters=1"]);
     recipe.sql("DELETE FROM customers WHERE id = 4").await;
-    recipe.run("run --once").await.assert(0, &[]);
+    recipe.run("run --once").await.assert(4, &[]);
     recipe.run("verify").await.assert(0, &[]);
     let ids = "SELECT id FROM customers FINAL WHERE NOT deleted ORDER BY id";
     assert_eq!(recipe.request("/", Some(ids.into())).await, "1\n3\n");

@@ -260,7 +260,7 @@ async fn a_duplicated_key_must_have_one_of_its_rows_and_a_repair_writes_the_firs
         let insert = format!("INSERT INTO t VALUES {row}");
         world.sql(&[&insert]).await.unwrap();
     }
-    ended(world, "run --once").await.assert_clean();
+    ended(world, "run --once").await.assert(4, &[]);
     ended(world, "verify")
         .await
         .assert(0, &["4 rows are equal"]);
@@ -285,7 +285,7 @@ async fn a_row_that_is_rejected_in_a_repair_becomes_a_dead_letter() {
     }
     let limit = "--set sink.max_request_bytes=65536";
     let first = ended(world, &format!("run --once {limit}")).await;
-    first.assert(0, &["1 in this run"]);
+    first.assert(4, &["1 row is a dead letter"]);
     ended(world, "dlq discard --all --yes").await.assert_clean();
     let repaired = ended(world, &format!("verify --repair --yes {limit}")).await;
     repaired.assert(1, &["1 is missing", "1 row not repaired", "dlq list"]);

@@ -5,6 +5,7 @@ use anyhow::{Result, ensure};
 use e2e::Random;
 
 use super::advice::Report;
+use super::operator::has_finished;
 use super::plan::{Edit, Step};
 use super::row::Row;
 use super::scenario::{Scenario, tail};
@@ -42,7 +43,7 @@ impl<T: Target> Scenario<T> {
         let run = || self.attempt(&self.sink, ONCE);
         for ended in <[_; 2]>::from(futures::try_join!(run(), run())?) {
             ensure!(
-                ended.code == Some(0),
+                has_finished(&ended),
                 "overlapping runs disturb each other\n{}",
                 tail(&ended.output)
             );
@@ -57,7 +58,7 @@ impl<T: Target> Scenario<T> {
         let before = self.target.rows(&self.sink).await?;
         let ended = self.attempt(&self.sink, ONCE).await?;
         ensure!(
-            ended.code != Some(0),
+            !has_finished(&ended),
             "`{ONCE}` succeeds without its view\n{}",
             tail(&ended.output)
         );

@@ -213,7 +213,7 @@ impl<T: Target> Scenario<T> {
                 reports.last_chunk::<2>()
             );
             let ended = self.attempt(&self.sink, command).await?;
-            if ended.code == Some(0) || (command == REPAIR && self.has_rejected_bad_row(&ended)) {
+            if has_finished(&ended) || (command == REPAIR && self.has_rejected_bad_row(&ended)) {
                 pending.pop();
                 continue;
             }
@@ -287,6 +287,11 @@ fn is_rebuilding_ledger(log: &str) -> bool {
     since_warning.is_some_and(|(_, log)| {
         !log.contains("ledger is rebuilt") && !log.contains("with a snapshot")
     })
+}
+
+/// Whether a command has done its work. `run --once` then exits with 4 if a dead letter is open.
+pub fn has_finished(ended: &Ended) -> bool {
+    matches!(ended.code, Some(0 | 4))
 }
 
 /// The error of a process that should not have ended without one.

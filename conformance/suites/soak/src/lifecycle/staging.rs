@@ -99,7 +99,7 @@ impl<T: Target> Scenario<T> {
         let error = ended.error();
         self.trace(format_args!("staging: `{command}` -> {code:?}: {error}"));
         ensure!(
-            matches!(code, Some(0..=3)),
+            matches!(code, Some(0..=4)),
             "`{command}` crashed in staging\n{}",
             tail(&ended.output)
         );

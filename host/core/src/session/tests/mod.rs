@@ -446,6 +446,7 @@ impl Script {
                     Change::Added
                     | Change::Removed
                     | Change::Respelled
+                    | Change::OtherViewReturned
                     | Change::Followed { .. }
                     | Change::Swapped { .. } => {
                         format!("{change:?}")

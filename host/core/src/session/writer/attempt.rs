@@ -76,7 +76,8 @@ impl Writer {
         self.generation = found.as_ref().map_or(inherited, |found| found.generation);
         let annotations = found.as_ref().map(Checkpoint::annotations);
         self.annotations = annotations.unwrap_or_default();
-        let earlier = if self.spec.sends_events() {
+        let is_leased = self.spec.settings.schema.leased_target().is_some();
+        let earlier = if self.spec.sends_events() || is_leased {
             found.as_ref()
         } else {
             None

@@ -32,9 +32,29 @@ fn row_key(entry: &Entry) -> Option<RowKey> {
     Some((entry.view.clone(), json!(values?).to_string()))
 }
 
+/// Returns the rows whose dead letters are all from snapshots at or after `committed`, each with the time
+/// of its last one.
+fn of_uncommitted_snapshots(entries: &[Entry], committed: Frontier) -> HashMap<RowKey, Timestamp> {
+    let is_uncommitted = |entry: &&Entry| entry.snapshot && entry.change.time >= committed;
+    let (uncommitted, others): (Vec<_>, Vec<_>) = entries.iter().partition(is_uncommitted);
+    let other_keys = HashSet::<&String>::from_iter(others.iter().map(|entry| &entry.key));
+    let mut rows = HashMap::new();
+    for entry in uncommitted {
+        if !other_keys.contains(&entry.key)
+            && let Some(row) = row_key(entry)
+        {
+            let last = rows.entry(row).or_default();
+            *last = entry.change.time.max(*last);
+        }
+    }
+    rows
+}
+
 /// The keys of one worker's open dead letters.
 pub(crate) struct OpenKeys {
     state: State,
+    /// Whether a new snapshot sends every row again, whatever an earlier attempt has rejected.
+    repeats_snapshots: bool,
     rows: Mutex<Rows>,
 }
 
@@ -50,10 +70,15 @@ struct Rows {
     is_changed: bool,
     /// The views that the current batch replaces, each with the frontier that was committed before.
     snapshots: BTreeMap<String, Frontier>,
+    /// The rows that only an uncommitted snapshot has rejected, each with its time.
+    uncommitted: HashMap<RowKey, Timestamp>,
+    /// The frontier that the current batch commits.
+    upper: Frontier,
 }
 
 impl Rows {
     fn reject(&mut self, row: RowKey, correlation_key: String, time: Timestamp) {
+        self.uncommitted.remove(&row);
         // A delivery can have a later time than this rejection after an older checkpoint was imported.
         if (self.deliveries.get(&correlation_key)).is_some_and(|at| *at > time) {
             self.record(correlation_key.clone(), time);
@@ -74,10 +99,14 @@ impl Rows {
     /// them can reject their rows, and the worker can die as soon as that is committed.
     fn begin(&mut self, views: &[String], info: &BatchInfo) {
         self.snapshots.clear();
+        self.upper = info.upper;
         for view in &info.snapshot_of {
             let Some(view) = views.get(*view as usize) else {
                 continue;
             };
+            // A snapshot that is resumed can skip the rows that it has rejected.
+            self.uncommitted
+                .retain(|row, time| row.0 != *view || *time < info.lower);
             let Some(committed) = info.committed else {
                 continue;
             };
@@ -89,6 +118,17 @@ impl Rows {
                     *time = info.lower.min(*time);
                 }
                 self.is_changed = true;
+            }
+        }
+    }
+
+    /// Settles the rows of a snapshot that was given up, once a commit has passed it.
+    fn settle_abandoned(&mut self) {
+        let upper = self.upper;
+        let passed = Vec::from_iter(self.uncommitted.extract_if(|_, time| *time < upper));
+        for (row, time) in passed {
+            if let Some((key, _)) = self.rejected.remove(&row) {
+                self.record(key, time + 1);
             }
         }
     }
@@ -110,9 +150,13 @@ impl Rows {
 }
 
 impl OpenKeys {
-    pub(crate) fn new(state: State) -> Self {
+    pub(crate) fn new(state: State, repeats_snapshots: bool) -> Self {
         let rows = Mutex::default();
-        Self { state, rows }
+        Self {
+            state,
+            repeats_snapshots,
+            rows,
+        }
     }
 
     fn rows(&self) -> MutexGuard<'_, Rows> {
@@ -166,6 +210,12 @@ impl OpenKeys {
                 rows.reject(row, entry.key.clone(), entry.change.time);
             }
         }
+        rows.uncommitted.clear();
+        if self.repeats_snapshots
+            && let Some(committed) = committed
+        {
+            rows.uncommitted = of_uncommitted_snapshots(&entries, committed);
+        }
     }
 }
 
@@ -207,6 +257,7 @@ impl OpenLetters for OpenKeys {
     fn store(self: Arc<Self>, has_committed: bool) -> Task {
         if has_committed {
             self.rows().commit_snapshots();
+            self.rows().settle_abandoned();
         }
         let is_changed = std::mem::take(&mut self.rows().is_changed);
         let store = move || {

@@ -46,7 +46,7 @@ impl Facts {
                     [VIEWS, OBJECT, QUERY].contains(&setting)
                 }
                 ["sink"] => setting.starts_with("sink."),
-                ["sink", name, ..] => setting.strip_prefix("sink.") == Some(name),
+                ["sink", name, ..] => setting.split('.').take(2).eq(["sink", name]),
                 _ => false,
             }
         })
@@ -118,8 +118,8 @@ impl Facts {
     }
 
     /// If this is the first start of a derived sink, returns the records of the sinks that differ
-    /// from it only in the query of a URL, or in lacking some of its views.
-    pub(in crate::state) fn same_but_for_url_query(&self) -> impl Iterator<Item = &Record> {
+    /// from it only in the query of a URL or in their first view, from which their ids are derived.
+    pub(in crate::state) fn same_but_for_id(&self) -> impl Iterator<Item = &Record> {
         let sink = &self.sink;
         let is_first_start =
             self.is_derived() && self.checkpoint == Stored::Missing && self.records.is_empty();
@@ -127,16 +127,25 @@ impl Facts {
             // The record of a sink that was continued after a rotation already has the new query.
             let has_other_query = differ(other.location, Some(sink.location))
                 || stem(&other.sink_id) == stem(&sink.id);
-            is_first_start
-                && has_other_query
-                && other.base_location == Some(sink.base_location)
-                && Some(&other.component) == sink.component.as_ref()
-                && !self.is_other_environment(other.environment.as_ref())
-                && other.objects.first() == sink.objects.first()
+            let has_same_views = other.objects.first() == sink.objects.first()
                 && other
                     .objects
                     .iter()
-                    .all(|object| sink.objects.contains(object))
+                    .all(|object| sink.objects.contains(object));
+            let has_rotated_token = has_other_query && has_same_views;
+            let later_views = other.objects.get(1..).unwrap_or_default();
+            let has_other_first_view = sink.sends_events
+                && other.location == Some(sink.location)
+                && stem(&other.sink_id).is_some()
+                && sink
+                    .objects
+                    .first()
+                    .is_some_and(|first| later_views.contains(first));
+            is_first_start
+                && (has_rotated_token || has_other_first_view)
+                && other.base_location == Some(sink.base_location)
+                && Some(&other.component) == sink.component.as_ref()
+                && !self.is_other_environment(other.environment.as_ref())
         })
     }
 }

@@ -216,7 +216,7 @@ async fn previous_rows_that_have_outgrown_the_constant_key_get_a_command_that_wo
     host.end(e2e::PATIENCE).await.unwrap();
     // This commits the swap, if the worker has not.
     let keep = format!("run {sink} --once --key mz_singleton");
-    shell.expect(&keep, 0, "").await;
+    shell.expect(&keep, 4, "dead letter").await;
 
     let run = format!("run {sink} --once");
     shell.expect(&run, 1, "to switch to its key").await;

@@ -42,7 +42,9 @@ async fn an_event_sink_switches_with_a_snapshot_and_keeps_its_keys_and_dead_lett
     // A blank note makes the URL invalid, so this change becomes a dead letter.
     let insert = "INSERT INTO docs VALUES ('2026-02-02 15:00:00+00', '{3}', NULL, '')";
     shell.world.sql(&[insert]).await.unwrap();
-    shell.expect("run --once", 0, "dead letters: 1").await;
+    shell
+        .expect("run --once", 4, "1 row is a dead letter")
+        .await;
 
     let refusal = "source.typed_values changed";
     shell
@@ -55,7 +57,12 @@ async fn an_event_sink_switches_with_a_snapshot_and_keeps_its_keys_and_dead_lett
     let mut host = shell.start("run --typed-values");
     host.until("a typed event", async |_| last() != text).await;
     host.kill_9().unwrap();
-    shell.expect("run --typed-values --once", 0, "").await;
+    shell
+        .start("run --typed-values --once")
+        .end(e2e::PATIENCE)
+        .await
+        .unwrap()
+        .assert_caught_up();
     let row =
         json!({ "at": "2026-02-01T15:00:00Z", "ids": [1, 2], "meta": { "a": 1 }, "note": "first" });
     assert_eq!(last()["row"], row);

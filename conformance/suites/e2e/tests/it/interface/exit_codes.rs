@@ -33,7 +33,7 @@ const SINGLE: &[Case] = &[
     ("$MZ checkpoint show", 1, "no checkpoint"),
     ("$MZ status --check", 1, "never started"),
     ("$MZ run --once --set source.object=nothing", 1, "nothing"),
-    ("$MZ run --once", 0, "dead letters: 1"),
+    ("$MZ run --once", 4, "1 row is a dead letter"),
     ("$MZ status --check --strict", 1, "needs attention"),
     ("$MZ dlq list > /dev/full", 1, "error[output]"),
     ("$MZ dlq show 0000000000", 2, "error["),

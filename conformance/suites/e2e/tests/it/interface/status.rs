@@ -57,14 +57,14 @@ async fn a_snapshot_settles_the_dead_letters_of_rows_that_have_left_the_view() {
     world
         .config_file(&format!("version = 2\n{config}max_request_bytes = 65536"))
         .unwrap();
-    ended(&world, "run --once").await.assert_clean();
+    ended(&world, "run --once").await.assert(4, &[]);
     for (key, code, text) in [(1, 1, "it has 1 dead letter"), (2, 0, "caught up")] {
         world
             .sql(&[&format!("DELETE FROM t WHERE k = {key}")])
             .await
             .unwrap();
         world.lose_history("t").await.unwrap();
-        ended(&world, "run --once").await.assert_clean();
+        ended(&world, "run --once").await.assert(4 * code, &[]);
         ended(&world, "status --check --strict")
             .await
             .assert(code, &[text]);

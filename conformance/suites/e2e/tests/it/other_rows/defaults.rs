@@ -323,7 +323,7 @@ async fn a_put_that_the_target_has_refused_gives_no_right_to_delete() {
         "DELETE FROM t".into(),
     ] {
         fixture.sql(&change).await;
-        fixture.run(UNVERIFIED).await.assert(0, &[]);
+        fixture.run(UNVERIFIED).await.assert_caught_up();
     }
     assert_eq!(fixture.keys("main"), "c");
 }
@@ -341,7 +341,10 @@ async fn a_resync_closes_the_dead_letter_of_a_refused_row_that_has_left_the_view
     let large = "x".repeat(200);
     let insert = format!("INSERT INTO t VALUES ('c', '{large}')");
     fixture.sql(&insert).await;
-    fixture.run(UNVERIFIED).await.assert(0, &["dead letters"]);
+    fixture
+        .run(UNVERIFIED)
+        .await
+        .assert(4, &["1 row is a dead letter"]);
     let listed = fixture.run("dlq list").await;
     assert!(!listed.says("superseded"), "{}", listed.output);
 
@@ -391,7 +394,10 @@ async fn after_a_lost_ledger_a_refused_row_gets_the_delete_of_its_earlier_record
     let update = format!("UPDATE t SET v = '{large}' WHERE k = 'a'");
     fixture.sql(&update).await;
     fixture.lose_history().await;
-    fixture.run(RUN).await.assert(0, &["dead letters"]);
+    fixture
+        .run(RUN)
+        .await
+        .assert(4, &["1 row is a dead letter"]);
     assert_eq!(fixture.keys("main"), "a b");
 
     fixture.sql("DELETE FROM t WHERE k = 'a'").await;

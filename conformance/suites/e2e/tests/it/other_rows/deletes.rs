@@ -30,7 +30,10 @@ async fn with_rejected_row() -> Fixture {
     .await;
     let insert = format!("INSERT INTO t VALUES ('c', '{}')", "x".repeat(200));
     fixture.sql(&insert).await;
-    fixture.run(KEEP).await.assert(0, &["dead letters"]);
+    fixture
+        .run(KEEP)
+        .await
+        .assert(4, &["1 row is a dead letter"]);
     fixture
 }
 
@@ -85,7 +88,7 @@ async fn a_replay_keeps_a_possible_leftover_whose_row_left_at_the_end_of_the_las
     let control = fixture.world.control().unwrap();
     control.set_clock(control.frontier("t").unwrap());
     fixture.sql("DELETE FROM t WHERE k = 'c'").await;
-    fixture.run(KEEP).await.assert(0, &["possible-leftover"]);
+    fixture.run(KEEP).await.assert(4, &["possible-leftover"]);
     let replay = fixture.run(REPLAY).await;
     replay.assert(1, &["its record may be another writer's"]);
     assert_eq!(fixture.keys("main"), "a b c");
@@ -97,7 +100,7 @@ async fn a_rejected_row_that_is_accepted_later_is_deleted_with_its_row() {
     let fixture = with_rejected_row().await;
     fixture.indexes.state().quirks.max_document_bytes = None;
     fixture.tick().await;
-    fixture.run(KEEP).await.assert_clean();
+    fixture.run(KEEP).await.assert(4, &[]);
     fixture.run(REPLAY).await.assert_clean();
     assert_eq!(fixture.keys("main"), "a b c");
     fixture.sql("DELETE FROM t WHERE k = 'c'").await;
@@ -128,7 +131,7 @@ async fn an_earlier_comparison_supersedes_no_dead_letter_after_the_import_of_an_
     std::fs::write(&old, fixture.run("checkpoint export").await.stdout).unwrap();
     let update = format!("UPDATE t SET v = '{}' WHERE k = 'c'", "y".repeat(200));
     fixture.sql(&update).await;
-    fixture.run(KEEP).await.assert(0, &["dead letters"]);
+    fixture.run(KEEP).await.assert(4, &["dead letter"]);
     let row = json!({ "k": "c", "v": "y".repeat(200) });
     fixture.indexes.insert("main", "t", "k", row);
     fixture.run("verify --other-rows keep").await.assert(0, &[]);
@@ -145,7 +148,7 @@ async fn an_earlier_comparison_supersedes_no_dead_letter_after_the_import_of_an_
     fixture.run(&import).await.assert(0, &[]);
     let stale = json!({ "k": "c", "v": "stale" });
     fixture.indexes.insert("main", "t", "k", stale);
-    fixture.run(KEEP).await.assert(0, &["dead letters"]);
+    fixture.run(KEEP).await.assert(4, &["dead letter"]);
     assert_eq!(superseded().await, 1);
 }
 
@@ -182,9 +185,9 @@ async fn a_ledger_that_is_lost_with_its_dead_letters_claims_no_refused_key() {
     fixture.run(discard).await.assert(0, &[]);
     std::fs::remove_file(fixture.world.file("ledger")).unwrap();
     fixture.kill_in_snapshot(KEEP).await;
-    fixture.run(KEEP).await.assert(0, &["dead letters"]);
+    fixture.run(KEEP).await.assert(4, &["dead letter"]);
     fixture.sql("DELETE FROM t WHERE k <> 'b'").await;
-    fixture.run(KEEP).await.assert(0, &[]);
+    fixture.run(KEEP).await.assert_caught_up();
     assert_eq!(fixture.keys("main"), "b c");
 }
 
@@ -379,5 +382,30 @@ async fn a_row_that_moves_between_two_views_of_one_collection_stays() {
         }
         fixture.run(run).await.assert(0, &[]);
         assert_eq!(fixture.keys("main"), "a b c", "history: {has_history}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
+async fn a_view_that_returns_deletes_no_row_that_has_moved_to_another_view() {
+    for other_rows in ["", " --other-rows keep"] {
+        let fixture = Fixture::new(Quirks {
+            single_index: Some("t"),
+            ..Quirks::default()
+        })
+        .await;
+        let run = format!("run --once --set verify.on_start=false{other_rows}");
+        fixture.configure(&["t", "u"]);
+        fixture.sql("INSERT INTO u VALUES ('c', 'three')").await;
+        fixture.run(&run).await.assert(0, &[]);
+
+        fixture.configure(&["u"]);
+        let moves = ["DELETE FROM t", "INSERT INTO u VALUES ('a', 'one')"];
+        fixture.world.sql(&moves).await.unwrap();
+        fixture.run(&run).await.assert(0, &[]);
+        fixture.configure(&["t", "u"]);
+        fixture.run(&run).await.assert(0, &["added again"]);
+        assert_eq!(fixture.keys("main"), "a c", "{other_rows}");
+        assert!(!fixture.run(&run).await.says("added again"));
     }
 }

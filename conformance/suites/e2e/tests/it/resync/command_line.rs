@@ -246,3 +246,35 @@ async fn a_keyed_sink_keeps_a_dropped_view_but_may_change_its_address() {
     site.once(&format!("{moved} --from public.users {tuning}"))
         .await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
+async fn another_value_of_a_header_needs_an_id_unless_it_is_a_credential() {
+    let site = Site::new().await;
+    let with = |tenant: &str, key: &str| {
+        let sink = site.webhook();
+        format!("{sink} --set sink.headers.x-tenant={tenant} --set sink.headers.x-key={key}")
+    };
+    site.once(&with("a", "old")).await;
+    site.once(&with("a", "new")).await;
+    site.stopped(&with("b", "new"), "changes sink.headers.x-tenant")
+        .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
+async fn another_first_view_does_not_start_a_second_sink_by_accident() {
+    let mut site = Site::with_more_views().await;
+    let url = site.receiver.url();
+    let with = |views: &str| format!("webhook {views} --key k --to {url}/hook");
+    site.once(&with("--from public.orders --from public.users"))
+        .await;
+    site.new_events();
+    site.stopped(&with("--from public.users"), "first view")
+        .await;
+    let reordered = with("--from public.users --from public.orders");
+    let id = site.stopped(&reordered, "first view").await;
+    site.once(&format!("{reordered} {id}")).await;
+    assert_eq!(site.new_events(), []);
+    site.once(&with("--from public.items")).await;
+}

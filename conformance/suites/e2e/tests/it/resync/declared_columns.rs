@@ -114,8 +114,8 @@ async fn a_possible_null_is_a_warning_and_an_actual_one_a_dead_letter() {
     let rows =
         "(1, NULL, 1), (2, 'b', NULL), (3, NULL, 3), (4, 'refused', 4), (5, 'e', 5), (6, NULL, 6)";
     let (site, store) = start("k int NOT NULL, v text, total int", rows).await;
-    for command in ["check", "run --once"] {
-        let output = site.command(command, 0).await;
+    for (command, code) in [("check", 0), ("run --once", 4)] {
+        let output = site.command(command, code).await;
         assert!(
             output.contains("the sink declares \"v\" not null"),
             "{output}"
@@ -126,7 +126,7 @@ async fn a_possible_null_is_a_warning_and_an_actual_one_a_dead_letter() {
         "UPDATE data.first SET v = NULL WHERE k = 2",
     ])
     .await;
-    site.command("run --once", 0).await;
+    site.command("run --once", 4).await;
     assert_eq!(stored(&store), json!([{"k": 2, "v": "b", "total": null}]));
 
     let letters = std::fs::read_to_string(site.file("jsonl")).unwrap();

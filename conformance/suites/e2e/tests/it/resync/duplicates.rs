@@ -296,13 +296,13 @@ async fn a_resync_keeps_a_duplicated_key_in_a_sink_that_gets_violations() {
         database.url()
     );
     site.command(&run, 0).await;
-    for (change, expected) in [
-        ("INSERT INTO data.blue VALUES (1, 'z')", Some("a")),
-        ("DELETE FROM data.blue WHERE k = 1", None),
+    for (change, expected, code) in [
+        ("INSERT INTO data.blue VALUES (1, 'z')", Some("a"), 4),
+        ("DELETE FROM data.blue WHERE k = 1", None, 0),
     ] {
         site.sql(&[change]).await;
         site.world.lose_history(ORDERS).await.unwrap();
-        assert!(site.command(&run, 0).await.contains("resynced"));
+        assert!(site.command(&run, code).await.contains("resynced"));
         let row = client
             .query_opt("SELECT v FROM orders WHERE k = 1", &[])
             .await

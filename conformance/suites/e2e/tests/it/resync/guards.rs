@@ -167,7 +167,10 @@ async fn an_event_is_replayed_with_the_columns_that_it_had() {
             fs::write(&file, format!("{letter}\n")).unwrap();
         }
         if is_replayed {
-            let replayed = site.replayed().await;
+            let mut replayed = site.replayed().await;
+            // The row has left the view, so a delete follows the event.
+            let (_, last) = replayed.pop().unwrap();
+            assert!(last.contains(r#""op":"delete""#), "{last}");
             assert_eq!(replayed, Vec::from_iter(refused.lock().unwrap().clone()));
         } else {
             let requests = site.receiver.arrived();

@@ -31,7 +31,7 @@ impl Site {
             .set_retention(super::ORDERS, 3_600_000)
             .unwrap();
         site.duplicate_key().await;
-        site.command("run --once", 0).await;
+        site.command("run --once", 4).await;
         (site, database, proxy)
     }
 }
@@ -114,7 +114,7 @@ async fn a_store_that_cannot_be_read_does_not_make_a_new_sink() {
     }
     site.command("checkpoint reset --yes", 0).await;
     let failure = fail("mz_wasm_sink_dead_letter_owners");
-    site.command("run --once", 0).await;
+    site.command("run --once", 4).await;
     assert!(failure.has_fired());
     assert_eq!(
         (site.identity().await, site.dead_letters().await),
@@ -135,7 +135,7 @@ async fn state_in_the_target_database_is_the_same_at_another_address() {
     };
     configure(&database.url());
     site.duplicate_key().await;
-    site.command("run --once", 0).await;
+    site.command("run --once", 4).await;
     configure(&e2e::edited(&database.url(), "127.0.0.1", "localhost"));
     assert!(
         site.command(DISCARD, 0)
@@ -170,7 +170,7 @@ async fn a_copy_of_the_state_directory_is_independent_of_its_original() {
     let site = Site::new().await;
     site.init(&site.turbopuffer(), "").await;
     site.duplicate_key().await;
-    site.command("run --once", 0).await;
+    site.command("run --once", 4).await;
     let original = site.world.file("user-state");
     let copy = site.world.file("copy");
     assert!(
@@ -184,7 +184,7 @@ async fn a_copy_of_the_state_directory_is_independent_of_its_original() {
 
     site.gap().await;
     let worker = site.start_with("run --once", &[("XDG_STATE_HOME", copy.to_str().unwrap())]);
-    worker.end(PATIENCE).await.unwrap().assert(0, &["resynced"]);
+    worker.end(PATIENCE).await.unwrap().assert(4, &["resynced"]);
     fs::remove_dir_all(&original).unwrap();
     assert!(
         site.command("dlq list", 0)
@@ -263,7 +263,7 @@ async fn a_copied_directory_gets_what_a_release_has_written_to_its_original() {
     assert!(copied.unwrap().success());
     site.sql(&["INSERT INTO data.blue VALUES (8, 'one'), (8, 'two')"])
         .await;
-    site.command("run --once", 0).await;
+    site.command("run --once", 4).await;
 
     site.gap().await;
     let worker = site.start_with("run --once", &[("XDG_STATE_HOME", copy.to_str().unwrap())]);
@@ -271,7 +271,7 @@ async fn a_copied_directory_gets_what_a_release_has_written_to_its_original() {
         .end(PATIENCE)
         .await
         .unwrap()
-        .assert(0, &["copy of its state", "resynced"]);
+        .assert(4, &["copy of its state", "resynced"]);
     site.forget_records();
     fs::rename(copy, original).unwrap();
     assert_eq!(site.dead_letters().await, 1);

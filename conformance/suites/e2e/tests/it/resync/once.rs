@@ -75,14 +75,14 @@ async fn it_rebuilds_a_ledger_and_reports_the_dead_letters_of_earlier_runs() {
     site.init(&site.webhook(), "").await;
     site.sql(&["INSERT INTO data.blue VALUES (1, 'twice')"])
         .await;
-    let output = site.command(ONCE, 0).await;
-    assert!(output.contains("2 in this run, and 2 stored"), "{output}");
+    let output = site.command(ONCE, 4).await;
+    assert!(output.contains("2 rows are dead letters"), "{output}");
     fs::remove_file(site.file("ledger")).unwrap();
-    let output = site.command(ONCE, 0).await;
+    let output = site.command(ONCE, 4).await;
     assert!(output.contains("is missing or corrupt"), "{output}");
-    let output = site.command(ONCE, 0).await;
+    let output = site.command(ONCE, 4).await;
     assert!(!output.contains("is missing or corrupt"), "{output}");
-    assert!(output.contains("stored; see"), "{output}");
+    assert!(output.contains("2 rows are dead letters"), "{output}");
 
     fs::remove_file(site.file("checkpoint")).unwrap();
     site.command("check", 1).await;

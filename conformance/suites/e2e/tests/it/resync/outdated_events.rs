@@ -81,6 +81,12 @@ async fn the_dead_letter_of_an_outdated_event_stays_until_the_current_row_has_ar
         let output = site.command(REPLAY, 1).await;
         assert!(output.contains(reason), "{output}");
         assert_ne!(site.letter_count().await, 0);
+        site.command("dlq list --json", 0)
+            .await
+            .lines()
+            .for_each(|letter| {
+                assert!(!letter.contains(r#""is_superseded":true"#), "{letter}");
+            });
 
         site.receiver.refuse(|_| None);
         site.command(REPLAY, 0).await;
@@ -142,4 +148,73 @@ async fn a_quota_below_the_number_of_outdated_events_lets_their_replay_finish() 
     }
     let expected = (1..=5).flat_map(|key| [format!("{key}=bad"), format!("-{key}")]);
     assert_eq!(by_key(site.take_changes()), Vec::from_iter(expected));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
+async fn a_condition_sees_the_current_row_as_a_change_of_the_replayed_one() {
+    for (condition, expected) in [
+        (
+            "after.v == 'bad' or kind == 'delete'",
+            &["1=bad", "-1", "2=bad"][..],
+        ),
+        (
+            "after.v contains 'bad' and not before.v contains 'bad'",
+            &["1=bad", "2=bad"],
+        ),
+    ] {
+        let site = Site::new().await;
+        site.configure_webhook(&[PAIRED, &format!("sink.when = \"{condition}\"")]);
+        site.command("run --once", 0).await;
+        site.refuse_bad(413);
+        site.sql(&["UPDATE data.blue SET v = 'bad' WHERE k <= 2"])
+            .await;
+        site.command("run --once", 4).await;
+        site.sql(&[
+            "DELETE FROM data.blue WHERE k = 1",
+            "UPDATE data.blue SET v = 'still bad' WHERE k = 2",
+        ])
+        .await;
+        site.receiver.refuse(|_| None);
+        // The receiver has not got the second change of key 2, so its dead letter is still open.
+        site.command("run --once", 4).await;
+        site.take_changes();
+
+        site.command(REPLAY, 0).await;
+        assert_eq!(by_key(site.take_changes()), expected, "{condition}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
+async fn the_current_row_follows_if_only_one_of_two_events_is_rejected_again() {
+    let site = Site::new().await;
+    site.configure_webhook(&[REJECTS]);
+    site.command("run --once", 0).await;
+    site.refuse_bad(422);
+    for value in ["bad", "bad again", "new"] {
+        site.change_and_run(&format!("UPDATE data.blue SET v = '{value}' WHERE k = 1"))
+            .await;
+    }
+    site.take_changes();
+    site.receiver.refuse(|request| {
+        let body = String::from_utf8_lossy(&request.body);
+        body.contains("bad again").then_some(422)
+    });
+    site.command(REPLAY, 1).await;
+    assert_eq!(site.take_changes(), ["1=bad", "1=new"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
+async fn an_outdated_event_of_a_duplicated_key_stays_open() {
+    let site = Site::with_outdated_events("").await;
+    site.receiver.refuse(|_| None);
+    site.insert_rows("(2, 'twin')").await;
+    site.command("run --once", 4).await;
+    let output = site
+        .command(&format!("{REPLAY} --category http-422"), 1)
+        .await;
+    assert!(output.contains("is duplicated"), "{output}");
+    assert_eq!(site.kept_values("").await, ["bad", "twin"]);
 }

@@ -64,7 +64,7 @@ impl Site {
     /// Runs the sink once, after the history of its view was lost.
     async fn resync_once(&self) {
         self.world.lose_history(ORDERS).await.unwrap();
-        let output = self.command("run --once", 0).await;
+        let output = self.catch_up().await;
         assert!(output.contains("resynced"), "{output}");
     }
 }
@@ -85,7 +85,7 @@ async fn rows_come_and_go(settings: &[&str]) {
 
     site.resync_once().await;
     site.command("resnapshot --yes", 0).await;
-    site.command("run --once", 0).await;
+    site.command("run --once", 4).await;
     site.sent_values();
     let listed = site.json_of("dlq list --json").await;
     let superseded = listed.iter().map(|letter| &letter["is_superseded"]);
@@ -168,7 +168,7 @@ async fn snapshots_and_resyncs_keep_only_the_rows_that_were_never_sent() {
             }
             site.configure_webhook(&[format]);
             site.insert_rows("(1, 'x')").await;
-            site.command("run --once", 0).await;
+            site.command("run --once", 4).await;
             // A sink with previous rows gets the first row of a duplicated key.
             let of_snapshot = if format == PAIRED {
                 &["x"][..]
@@ -224,11 +224,11 @@ async fn a_crash_after_the_commit_leaves_no_dead_letter_of_a_delivered_row() {
     site.configure_webhook(&[]);
     site.command("run --once", 0).await;
     site.insert_rows("(1, 'x'), (2, 'y')").await;
-    site.command("run --once", 0).await;
+    site.command("run --once", 4).await;
     let file = site.file("jsonl");
     let before_delivery = std::fs::read(&file).unwrap();
     site.delete_rows("v = 'a'").await;
-    site.command("run --once", 0).await;
+    site.command("run --once", 4).await;
     assert_eq!(site.kept_values("").await, ["y"]);
 
     std::fs::write(&file, before_delivery).unwrap();
@@ -295,6 +295,6 @@ async fn a_rejected_event_of_a_resync_outlasts_the_next_one_of_its_key() {
         site.resync_once().await;
     }
     site.command("resnapshot --yes", 0).await;
-    site.command("run --once", 0).await;
+    site.command("run --once", 4).await;
     assert_eq!(site.kept_values("").await, ["bad", "bad again"]);
 }

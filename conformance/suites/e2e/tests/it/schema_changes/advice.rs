@@ -37,6 +37,7 @@ enum Action {
 
 const FOLLOW: &str = "source.on_schema_change = 'follow'";
 const STOP: &str = "source.on_schema_change = 'stop'";
+const STOP_AT_ERROR: &str = "source.on_view_error = 'stop'";
 const NO_FOLLOW: Action = Edit(FOLLOW, STOP);
 const SAME: Action = Swap(COLUMNS, "(3, 'c', 1)");
 const WIDER: Action = Swap("k int, n bigint, w text", "(2, 5000000000, 'w')");
@@ -65,8 +66,9 @@ const HOST: &[&[Action]] = &[
     &[INSERT, LoseHistory],
     &[Set(STALL), INSERT, LoseHistory, Stops("history-lost", "resnapshot"), AdvisedCommand],
     &[Set(STALL), INSERT, LoseHistory, Stops("history-lost", "on_history_loss"), Edit("'stall'", "'resync'")],
-    &[Poison, Stops("stream-poisoned", "resnapshot"), Cure, AdvisedCommand],
-    &[Poison, Stops("stream-poisoned", "on_view_error"), Cure, Set("source.on_view_error = 'wait'")],
+    &[Set(STOP_AT_ERROR), Poison, Stops("stream-poisoned", "resnapshot"), Cure, AdvisedCommand],
+    &[Set(STOP_AT_ERROR), Poison, Stops("stream-poisoned", "on_view_error"), Cure,
+      Edit(STOP_AT_ERROR, "source.on_view_error = 'wait'")],
     &[Set("source.on_key_violation = 'stall'"), Source("INSERT INTO blue.t VALUES (3, 'x', 1), (3, 'y', 1)"),
       Stops("key-violation", "make the key unique"), Source("DELETE FROM blue.t WHERE v = 'x'"), AdvisedCommand],
     &[Source("CREATE INDEX i ON blue.t (k)"), Stops("indexed-target", "drop the index"), Source("DROP INDEX blue.i")],

@@ -84,6 +84,22 @@ async fn a_corrected_deployment_needs_no_command_and_leaves_no_open_dead_letter(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
+async fn the_dead_letters_of_a_snapshot_that_was_given_up_do_not_fail_a_later_run() {
+    for kind in BUILT_IN {
+        let wider = "k int, f float8, n int";
+        for (columns, values) in [(FLOATS, "1"), (wider, "1, 1")] {
+            let sink = Deployed::with_floats(kind).await;
+            sink.swap(wider, &rows(0, "'NaN', 1")).await;
+            sink.command("run --once").await.assert(1, &[ACCEPT]);
+            sink.swap(columns, &rows(0, values)).await;
+            sink.command("run --once").await.assert_clean();
+            assert_eq!(sink.visible(None).await, Some(ROWS), "{kind:?}");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 #[ignore = "long-running"]
 async fn serve_withholds_vectors_of_another_size_from_every_tenants_namespace() {
     let directory = Directory::new(0).await.unwrap();

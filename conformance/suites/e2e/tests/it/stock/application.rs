@@ -130,7 +130,7 @@ async fn an_emptied_table_fails_a_run_with_nothing_to_commit_until_it_is_repaire
     let s = Scenario::start().await;
     s.sql("CREATE VIEW $a.k (id, v) AS VALUES (1, 'a'), (2, 'b')")
         .await;
-    s.configure(&["source = { object = '$a.k', key = ['id'] }"]);
+    s.configure(&["source = { object = '$a.k', key = ['id'], on_schema_change = 'stop' }"]);
     s.command("run --once", 0).await;
     s.in_target("TRUNCATE k; CREATE INDEX ON k (v)").await;
     for command in ["run --once", "run"] {

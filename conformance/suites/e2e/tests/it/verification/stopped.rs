@@ -49,7 +49,7 @@ async fn a_stopped_sink_catches_up_for_a_replay() {
     let insert = "INSERT INTO t SELECT g, repeat('x', 70000) FROM generate_series(4, 4) g";
     world.sql(&[insert]).await.unwrap();
     let limited = ended(world, "run --once --set sink.max_request_bytes=65536").await;
-    limited.assert(0, &["1 in this run"]);
+    limited.assert(4, &["1 row is a dead letter"]);
     world.lose_history("t").await.unwrap();
     let replayed = ended(world, "dlq replay --all --yes").await;
     replayed.assert(0, &["the sink has caught up"]);

@@ -43,7 +43,10 @@ async fn a_component_gets_only_the_recorded_calls_and_keys() {
     seen += &instances(&relay, "a takeover");
 
     relay.target().rejects_rows = true;
-    relay.deliver("UPDATE items SET v = 'c' WHERE id = 1").await;
+    let update = "UPDATE items SET v = 'c' WHERE id = 1";
+    relay.world.sql(&[update]).await.unwrap();
+    let rejected = relay.spawn("run --once").end(PATIENCE).await.unwrap();
+    rejected.assert(4, &[]);
     relay.target().rejects_rows = false;
     seen += &instances(&relay, "a rejected row");
     relay.target().records.remove(&(0, 2));
