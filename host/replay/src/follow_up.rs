@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use mz_sink_core::chunk::Chunk;
 use mz_sink_core::dead_letter::Entry;
-use mz_sink_core::types::{Envelope, View};
+use mz_sink_core::types::{Envelope, Op, View};
 use mz_sink_core::{keys, pairing};
 
 use super::{Replayed, Stays, kept};
@@ -38,7 +38,7 @@ pub(super) fn placeholder(event: &Entry) -> Entry {
 /// Describes `current` as a change of the row that `event` leaves at the receiver. A condition on
 /// previous rows then treats it like any other change.
 fn paired(event: &Entry, view: &View, current: Chunk) -> Chunk {
-    if event.change.op == "delete" {
+    if event.change.op == "delete" && current.op(0) == Op::Put {
         return pairing::of_change(view, None, current);
     }
     let mut before = current.empty_like();
@@ -58,8 +58,10 @@ pub struct FollowUps {
     unread: BTreeSet<String>,
     /// The correlation keys of the events that were sent.
     sent: BTreeSet<String>,
-    /// Whether the sink gets previous rows.
-    pairs_rows: bool,
+    /// The views, if the sink gets previous rows.
+    paired_views: Option<Vec<View>>,
+    /// The last event of each key that such a sink has accepted.
+    accepted: BTreeMap<String, Entry>,
 }
 
 impl FollowUps {
@@ -73,7 +75,7 @@ impl FollowUps {
         pairs_rows: bool,
     ) -> Self {
         let mut follow_ups = Self {
-            pairs_rows,
+            paired_views: pairs_rows.then(|| views.to_vec()),
             ..Self::default()
         };
         for group in current {
@@ -112,10 +114,7 @@ impl FollowUps {
                     if !event.has_values(view, &chunk, row) {
                         // A rejection names the key as the view spells it now.
                         event.key.clone_from(&key);
-                        let mut current = chunk.slice(row..row + 1);
-                        if self.pairs_rows {
-                            current = paired(&event, view, current);
-                        }
+                        let current = chunk.slice(row..row + 1);
                         self.rows.insert(event.id.clone(), (event, current));
                     }
                 }
@@ -135,16 +134,24 @@ impl FollowUps {
         let mut rows: Option<Chunk> = None;
         for event in &sent.entries {
             let is_first = self.sent.insert(event.key.clone());
-            if let Some((placeholder, row)) = self.rows.remove(&event.id)
-                && !(is_first && sent.stays(event) == Some(Stays::EventRefused))
+            let is_refused = sent.stays(event) == Some(Stays::EventRefused);
+            if self.paired_views.is_some() && !is_refused {
+                self.accepted.insert(event.key.clone(), event.clone());
+            }
+            if let Some((placeholder, mut row)) = self.rows.remove(&event.id)
+                && !(is_first && is_refused)
             {
+                if let Some(views) = &self.paired_views {
+                    let last = self.accepted.get(&event.key).unwrap_or(event);
+                    row = paired(last, &views[sent.view as usize], row);
+                }
                 placeholders.push(placeholder);
                 let rows = rows.get_or_insert_with(|| row.empty_like());
                 rows.push_from(&row, 0);
             }
         }
         let mut following = Replayed::new(sent.view, placeholders, vec![rows?], BTreeMap::new());
-        following.is_paired = self.pairs_rows;
+        following.is_paired = self.paired_views.is_some();
         Some(following)
     }
 }

@@ -223,7 +223,8 @@ async fn previous_rows_that_have_outgrown_the_constant_key_get_a_command_that_wo
     let resnapshot = format!("resnapshot --yes {sink}");
     let earlier = receiver.received().len();
     shell.expect(&resnapshot, 0, "").await;
-    shell.expect(&run, 0, "").await;
+    // The row that was withheld under the constant key stays until it is discarded.
+    shell.expect(&run, 4, "1 row is a dead letter").await;
     // The events of different keys are sent concurrently.
     let requests = receiver.received().split_off(earlier);
     let bodies = String::from_iter(

@@ -253,7 +253,10 @@ async fn another_value_of_a_header_needs_an_id_unless_it_is_a_credential() {
     let site = Site::new().await;
     let with = |tenant: &str, key: &str| {
         let sink = site.webhook();
-        format!("{sink} --set sink.headers.x-tenant={tenant} --set sink.headers.x-key={key}")
+        let grant = "--set grants.http[0].headers=['x-tenant','x-key']";
+        format!(
+            "{sink} {grant} --set sink.headers.x-tenant={tenant} --set sink.headers.x-key={key}"
+        )
     };
     site.once(&with("a", "old")).await;
     site.once(&with("a", "new")).await;

@@ -213,7 +213,7 @@ async fn an_outdated_event_of_a_duplicated_key_stays_open() {
     site.insert_rows("(2, 'twin')").await;
     site.command("run --once", 4).await;
     let output = site
-        .command(&format!("{REPLAY} --category http-422"), 1)
+        .command("dlq replay --category http-422 --yes", 1)
         .await;
     assert!(output.contains("is duplicated"), "{output}");
     assert_eq!(site.kept_values("").await, ["bad", "twin"]);
