@@ -37,13 +37,19 @@ pub(super) fn placeholder(event: &Entry) -> Entry {
 
 /// Describes `current` as a change of the row that `event` leaves at the receiver. A condition on
 /// previous rows then treats it like any other change.
-fn paired(event: &Entry, view: &View, current: Chunk) -> Chunk {
+fn paired(event: &Entry, view: &View, mut current: Chunk) -> Chunk {
     if event.change.op == "delete" && current.op(0) == Op::Put {
         return pairing::of_change(view, None, current);
     }
     let mut before = current.empty_like();
     match kept::push_change(&mut before, view, Envelope::Upsert, event) {
-        Ok(()) => pairing::of_change(view, Some(&before), current),
+        Ok(()) => {
+            // With previous rows, a delete has all values of its row.
+            if current.op(0) == Op::Delete {
+                current.columns.clone_from(&before.columns);
+            }
+            pairing::of_change(view, Some(&before), current)
+        }
         // The view has other columns now.
         Err(_) => pairing::of_unknown_kind(&current),
     }

@@ -18,9 +18,10 @@ use mz_sink_core::dead_letter::Entry;
 use mz_sink_core::session::SessionError;
 use mz_sink_driver::{LetterFile, RepairHooks, ReplayFailure};
 use mz_sink_message::{Message, command, plural};
-use mz_sink_replay::Replayed;
 use mz_sink_replay::read::ReplayOptions;
+use mz_sink_replay::{Replayed, Stays};
 
+use self::delivered::Reopened;
 use crate::checkpoint_ops::write_failure;
 use crate::deployment::Deployment;
 use crate::failure::Failure;
@@ -157,17 +158,18 @@ pub async fn replay_into(
     // An old event makes the receiver wrong until the current row has followed it, even if this
     // process dies in between.
     let sends_events = options.sends_events(&deployment.session()) || options.pairs_rows;
-    let superseded =
-        (sends_events && !is_dry_run).then(|| delivered::reopen(&deployment.config, &chosen));
+    let reopened =
+        (sends_events && !is_dry_run).then(|| Reopened::new(&deployment.config, &chosen));
     let mut delivered = Vec::new();
     let hooks = RepairHooks {
         delivered: Some(&mut delivered),
         ..RepairHooks::default()
     };
     let outcome = rewrite(deployment, chosen, options, hooks).await;
-    let has_written = outcome.is_ok() || !delivered.is_empty();
-    if !has_written && let Some(superseded) = superseded {
-        delivered::restore(&deployment.config, superseded);
+    if let Some(reopened) = reopened {
+        let has_written = outcome.is_ok() || !delivered.is_empty();
+        let untouched = outcome.as_deref().map(untouched_keys).unwrap_or_default();
+        reopened.restore(|key| !has_written || untouched.contains(key));
     }
     let done: BTreeSet<_> = replayed_entries(outcome.as_ref().unwrap_or(&delivered))
         .filter(|(replayed, entry)| replayed.stays(entry).is_none())
@@ -186,6 +188,24 @@ pub async fn replay_into(
             Err(failure.map_message(|message| message.after(&progress)))
         }
     }
+}
+
+/// Returns the keys whose only event a finished replay has not delivered. A rejection does not show which
+/// of several events of a key it has hit.
+fn untouched_keys(replayed: &[Replayed]) -> BTreeSet<&str> {
+    let mut seen = BTreeSet::new();
+    let mut untouched = BTreeSet::new();
+    for (group, entry) in replayed_entries(replayed) {
+        let is_undelivered = group
+            .stays(entry)
+            .is_some_and(|why| why != Stays::NoFollowUp);
+        if seen.insert(&entry.key) && is_undelivered {
+            untouched.insert(entry.key.as_str());
+        } else {
+            untouched.remove(entry.key.as_str());
+        }
+    }
+    untouched
 }
 
 /// Writes the keys of `entries` as their views have them, for a replay or a repair.

@@ -8,7 +8,7 @@
 pub(super) mod open;
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use mz_sink_config::Config;
 use mz_sink_core::dead_letter::Entry;
@@ -20,7 +20,7 @@ use crate::state::failure_file;
 
 /// The timestamp below which the dead letters of a row are closed, by its correlation key. A key that begins
 /// with [`VIEW_PREFIX`] has the frontier below which the target had every row of that view.
-pub(super) type Deliveries = BTreeMap<String, Timestamp>;
+type Deliveries = BTreeMap<String, Timestamp>;
 
 const VIEW_PREFIX: &str = "view:";
 
@@ -33,7 +33,11 @@ pub(super) fn path(config: &Config) -> PathBuf {
 }
 
 fn read(config: &Config) -> Deliveries {
-    parse(&std::fs::read(path(config)).unwrap_or_default())
+    read_file(&path(config))
+}
+
+fn read_file(path: &Path) -> Deliveries {
+    parse(&std::fs::read(path).unwrap_or_default())
 }
 
 /// Limits the comparison of a view to the time of its uncommitted snapshot, which can still reject
@@ -58,8 +62,11 @@ fn is_delivered(deliveries: &Deliveries, entry: &Entry) -> bool {
 }
 
 fn write(config: &Config, deliveries: &Deliveries) {
-    if let Err(error) = failure_file::write(&path(config), json!(deliveries).to_string().as_bytes())
-    {
+    write_file(&path(config), deliveries);
+}
+
+fn write_file(path: &Path, deliveries: &Deliveries) {
+    if let Err(error) = failure_file::write(path, json!(deliveries).to_string().as_bytes()) {
         tracing::debug!(%error, "the delivered rows of dead letters cannot be recorded");
     }
 }
@@ -71,25 +78,37 @@ pub(crate) fn record_complete_view(config: &Config, view: &str, frontier: Fronti
     write(config, &deliveries);
 }
 
-/// Opens the dead letters `entries` again, and returns what [`restore`] needs to undo that. Does blocking
-/// I/O.
-pub(super) fn reopen(config: &Config, entries: &[Entry]) -> Deliveries {
-    let mut deliveries = read(config);
-    let removed = entries
-        .iter()
-        .filter_map(|entry| deliveries.remove_entry(&entry.key));
-    let removed = Deliveries::from_iter(removed);
-    if !removed.is_empty() {
-        write(config, &deliveries);
-    }
-    removed
-}
+/// The deliveries that a replay has taken out of each file.
+#[derive(Default)]
+pub(super) struct Reopened(Vec<(PathBuf, Deliveries)>);
 
-/// Undoes [`reopen`]. Does blocking I/O.
-pub(super) fn restore(config: &Config, mut removed: Deliveries) {
-    if !removed.is_empty() {
-        removed.extend(read(config));
-        write(config, &removed);
+impl Reopened {
+    /// Opens the dead letters `entries` again. Does blocking I/O.
+    pub(super) fn new(config: &Config, entries: &[Entry]) -> Self {
+        let mut reopened = Self::default();
+        // The worker may reach Materialize at another address than this command.
+        for path in failure_file::of_all_copies(config, failure_file::DELIVERED_EXTENSION) {
+            let mut deliveries = read_file(&path);
+            let keys = entries.iter().map(|entry| &entry.key);
+            let removed =
+                Deliveries::from_iter(keys.filter_map(|key| deliveries.remove_entry(key)));
+            if !removed.is_empty() {
+                write_file(&path, &deliveries);
+                reopened.0.push((path, removed));
+            }
+        }
+        reopened
+    }
+
+    /// Closes the dead letters again whose key `is_untouched` at the receiver. Does blocking I/O.
+    pub(super) fn restore(self, is_untouched: impl Fn(&str) -> bool) {
+        for (path, mut removed) in self.0 {
+            removed.retain(|key, _| is_untouched(key));
+            if !removed.is_empty() {
+                removed.extend(read_file(&path));
+                write_file(&path, &removed);
+            }
+        }
     }
 }
 

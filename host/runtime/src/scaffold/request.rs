@@ -312,11 +312,13 @@ impl Request<'_> {
                 "note     the component declares no setting for --to, so it is only granted".into(),
             );
         }
-        // Another body can be a correction or a second job, and only the operator knows which.
-        if self.overrides.sink_id().is_none() && self.overrides.sets("sink.body") {
+        // Such a change can be a correction or a second job, and only the operator knows which.
+        let content = ["sink.body", "sink.headers"];
+        if self.overrides.sink_id().is_none() && content.iter().any(|key| self.overrides.sets(key))
+        {
             lines.push(
-                "note     commands that differ only in sink.body share a checkpoint; give a second job \
-                 its own --sink-id"
+                "note     commands that differ only in their body or in an added header share a \
+                 checkpoint; give a second job its own --sink-id"
                     .into(),
             );
         }

@@ -40,6 +40,11 @@ pub(crate) fn path(config: &Config) -> PathBuf {
     home.folder.join(format!("{target}-{server}.{EXTENSION}"))
 }
 
+/// Returns the files with `extension` of every copy of the sink, whatever addresses it has used.
+pub(crate) fn of_all_copies(config: &Config, extension: &str) -> Vec<PathBuf> {
+    record::files_with(&Home::without_records(config).folder, extension)
+}
+
 /// Returns the files with `extension` that `retire` may delete. These are the sink's own file, and
 /// any orphaned files in its folder. A file is orphaned if no record names its target, for example
 /// after a run with a mistyped setting.

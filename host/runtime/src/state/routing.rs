@@ -29,8 +29,22 @@ const EVENT_SELECTORS: [&str; 4] = ["delete", "deletes", "snapshot", "when"];
 /// Begins the name under which the value of an event sink's header is recorded.
 const HEADER_PREFIX: &str = "sink.headers.";
 
-/// The words of headers that hold a credential or describe the body, besides [`CONTENT_WORDS`].
-const PLAIN_HEADER_WORDS: [&str; 5] = ["accept", "content", "cookie", "key", "signature"];
+/// The words of headers that hold a credential, describe the body or trace a run, besides
+/// [`CONTENT_WORDS`].
+const PLAIN_HEADER_WORDS: [&str; 12] = [
+    "accept",
+    "content",
+    "cookie",
+    "correlation",
+    "date",
+    "key",
+    "request",
+    "run",
+    "signature",
+    "timestamp",
+    "trace",
+    "traceparent",
+];
 
 /// The last words of the names of settings that filter rows.
 const FILTER_WORDS: [&str; 4] = ["condition", "filter", "when", "where"];

@@ -8,6 +8,9 @@ use kv_sim::{Fault, FaultRule};
 use serde_json::json;
 
 const LIBRARIES: &str = "libraries-javascript";
+
+/// Makes a first start call `clear`, instead of looking for other writers' rows with `list`.
+const CLEARS: &str = "target.other_rows = 'replace'";
 const MINIMAL: &str = "minimal-typescript";
 
 /// A response that no test waits for.
@@ -64,6 +67,7 @@ async fn timers_fetch_and_abort_work_and_each_instance_has_its_own_randomness() 
         let table = table(&kv.world).await;
         let sink = format!("client = \"platform\"\nurl = \"{url}/stores/s\"\n");
         let config = config(&kv.world, kv.component(), &table, &url, &sink);
+        let config = format!("{CLEARS}\n{config}");
         let ended = kv.host_with(&config).unwrap().end(PATIENCE).await.unwrap();
         let says = [
             "timers=microtask,timeout,interval,interval ",
@@ -237,6 +241,7 @@ async fn the_host_signs_the_requests_of_aws_clients() {
         &format!("http = [\"{url}\"]"),
         &format!("http = [{{ url = \"{url}\", headers = [\"x-amz-*\"] }}]"),
     );
+    let config = format!("{CLEARS}\n{config}");
     let mut host = spawn(&world, &component, &config, "run");
     host.until("seven requests", async |_| receiver.received().len() >= 7)
         .await;

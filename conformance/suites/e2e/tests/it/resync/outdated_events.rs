@@ -104,6 +104,8 @@ async fn no_row_follows_an_event_that_is_rejected_again() {
     site.command(REPLAY, 1).await;
     assert_eq!(site.take_changes(), [""; 0]);
     assert_eq!(site.letter_count().await, 3);
+    let listed = site.command("dlq list", 0).await;
+    assert_eq!(listed.matches("(superseded)").count(), 2, "{listed}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -158,6 +160,7 @@ async fn a_condition_sees_the_current_row_as_a_change_of_the_replayed_one() {
             "after.v == 'bad' or kind == 'delete'",
             &["1=bad", "-1", "2=bad"][..],
         ),
+        ("row.v == 'bad'", &["1=bad", "-1", "2=bad"]),
         (
             "after.v contains 'bad' and not before.v contains 'bad'",
             &["1=bad", "2=bad"],
@@ -217,4 +220,24 @@ async fn an_outdated_event_of_a_duplicated_key_stays_open() {
         .await;
     assert!(output.contains("is duplicated"), "{output}");
     assert_eq!(site.kept_values("").await, ["bad", "twin"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
+async fn a_replay_at_another_address_reopens_the_dead_letters_of_the_worker() {
+    let site = Site::with_outdated_events("").await;
+    site.command("run --once", 0).await;
+    site.receiver.refuse(|request| {
+        let body = String::from_utf8_lossy(&request.body);
+        body.contains(r#""v":"new""#).then_some(422)
+    });
+    let url = e2e::edited(site.world.url(), "127.0.0.1", "localhost");
+    let replay = site.start_with(REPLAY, &[("MATERIALIZE_URL", &url)]);
+    let ended = replay.end(e2e::PATIENCE).await.unwrap();
+    ended.assert(1, &["must follow it"]);
+    let listed = site.command("dlq list", 0).await;
+    assert!(
+        listed.contains("1 dead letter") && !listed.contains("(superseded)"),
+        "{listed}"
+    );
 }
