@@ -89,8 +89,9 @@ impl FollowUps {
         }
         for group in events {
             for entry in &group.entries {
-                if follow_ups.rows.contains_key(&entry.id) || follow_ups.unread.contains(&entry.id)
-                {
+                // A withheld row may be one of the rows that its duplicated key has now.
+                let is_unread = follow_ups.unread.contains(&entry.id) && !entry.is_withheld();
+                if is_unread || follow_ups.rows.contains_key(&entry.id) {
                     group.stays.insert(entry.id.clone(), Stays::NoFollowUp);
                 }
             }
