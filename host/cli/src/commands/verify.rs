@@ -128,7 +128,7 @@ async fn verify_and_repair(target: &mut Target, arguments: &Arguments) -> Result
         let is_complete = repair::repair(target, arguments).await?;
         // The target can have rows that no write replaces, for example without a key.
         let after = verify(target, arguments).await?;
-        // One repair has a limited size, so more of them follow for as long as they help.
+        // A repair has a limited size, so repairs are repeated for as long as they help.
         let differing = |views: &[ViewReport]| views.iter().map(repair::differing).sum::<usize>();
         let was_limited = before
             .iter()

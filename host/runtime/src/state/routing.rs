@@ -194,7 +194,7 @@ pub(super) fn filters_rows(setting: &str) -> bool {
     setting.starts_with("source.") || ends_with(setting, &FILTER_WORDS)
 }
 
-/// What the host knows about a component's settings.
+/// Classifies a component's settings by its schema and its delivery mode.
 struct Rules<'a> {
     schema: &'a Value,
     sends_events: bool,
