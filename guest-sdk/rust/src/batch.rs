@@ -33,8 +33,7 @@ pub struct Info {
 
 impl Info {
     /// Returns whether the batch is a repair or a replay, whose rows are below the committed
-    /// frontier. Internal.
-    #[doc(hidden)]
+    /// frontier.
     pub fn is_repair(&self) -> bool {
         self.committed == Some(self.upper) && self.snapshot_of.is_empty() && self.rows > 0
     }
@@ -61,8 +60,7 @@ pub trait Batch {
         false
     }
 
-    /// Returns the counts of an adapter that this batch wraps. Internal.
-    #[doc(hidden)]
+    /// Returns the counts of an adapter that this batch wraps.
     fn tally(&self) -> Option<Tally> {
         None
     }

@@ -23,7 +23,6 @@ pub trait Log {
     /// Records a rejected row for [`Host::reject`](crate::documents::Host::reject). Returns false
     /// if this host cannot reject rows. This internal hook is part of `Log` because `Host` has a
     /// blanket implementation, so no type can override `Host::reject`.
-    #[doc(hidden)]
     fn record_rejection(&self, _id: &str, _category: &str, _message: &str) -> bool {
         false
     }

@@ -20,8 +20,7 @@ pub enum Op {
 }
 
 impl Op {
-    /// Returns `put` or `delete`. Internal.
-    #[doc(hidden)]
+    /// Returns `put` or `delete`.
     pub fn name(self) -> &'static str {
         match self {
             Op::Put => "put",
@@ -61,8 +60,7 @@ impl ValueRef<'_> {
         String::from_utf8(text).unwrap_or_default()
     }
 
-    /// Appends the result of [`Self::text`]. Internal.
-    #[doc(hidden)]
+    /// Appends the result of [`Self::text`].
     #[inline]
     pub fn write_text(self, ty: &ColumnType, out: &mut Vec<u8>) {
         let mut digits = itoa::Buffer::new();

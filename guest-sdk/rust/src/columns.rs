@@ -28,7 +28,6 @@ use serde_json::value::RawValue;
 use crate::{Error, Result};
 
 /// The values of a row by column name.
-#[doc(hidden)]
 pub type RawRow<'a> = BTreeMap<String, &'a RawValue>;
 
 /// A struct with one field for each column that the sink declares. The
@@ -38,12 +37,10 @@ pub trait Columns: Sized {
     /// `mz:columns`.
     fn declaration() -> BTreeMap<&'static str, String>;
 
-    #[doc(hidden)]
     fn from_row(row: &RawRow) -> Result<Self>;
 }
 
 /// A Rust type that a field of a [`Columns`] struct can have.
-#[doc(hidden)]
 #[diagnostic::on_unimplemented(
     note = "use bool, an integer, a float, String, Box<RawValue> or serde_json::Value, or an Option, \
             Vec or BTreeMap of those"

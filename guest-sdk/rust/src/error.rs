@@ -84,8 +84,7 @@ impl Error {
         Error::Unknown(Failure::new(code, message))
     }
 
-    /// Returns the failure of an [`Error::Retryable`]. Internal.
-    #[doc(hidden)]
+    /// Returns the failure of an [`Error::Retryable`].
     pub fn transient(&self) -> Option<&Failure> {
         match self {
             Error::Retryable(failure) => Some(failure),

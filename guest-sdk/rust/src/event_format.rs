@@ -1,5 +1,4 @@
-//! The values of the `event_format` setting, which the built-in event sinks share. Internal; not a
-//! stable API.
+//! The values of the `event_format` setting, which the built-in event sinks share.
 //!
 //! A sink lists every value but `plain` under `mz:previous-rows`, and passes its views through
 //! [`EventFormat::own_views`] when it opens.

@@ -236,8 +236,7 @@ pub trait Exchange {
     fn wait(self) -> Result<Response, HttpError>;
 
     /// Waits up to the timeout for the response, and returns whether [`Self::wait`] would return
-    /// immediately. Returns `None` if the host does not support polling. Internal.
-    #[doc(hidden)]
+    /// immediately. Returns `None` if the host does not support polling.
     fn poll_response(&self, _timeout_ms: u32) -> Option<bool> {
         None
     }

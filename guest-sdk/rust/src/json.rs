@@ -6,8 +6,7 @@ use crate::chunk::ValueRef;
 use crate::text;
 use crate::view::ColumnType;
 
-/// The largest integer that every JSON reader keeps exact: 2^53. Larger integers are strings. Internal.
-#[doc(hidden)]
+/// The largest integer that every JSON reader keeps exact: 2^53. Larger integers are strings.
 pub const MAX_EXACT: u64 = 1 << 53;
 
 /// How to format a column's values as text, for column types that the host does not pass as
@@ -120,8 +119,7 @@ pub fn push_text(text: &[u8], out: &mut Vec<u8>) {
     text::write_json_string(text, out);
 }
 
-/// Turns an integer beyond [`MAX_EXACT`] into a string, and returns any other value as it is. Internal.
-#[doc(hidden)]
+/// Turns an integer beyond [`MAX_EXACT`] into a string, and returns any other value as it is.
 pub fn exact(value: Value) -> Value {
     match value.as_u64().or(value.as_i64().map(i64::unsigned_abs)) {
         Some(magnitude) if magnitude > MAX_EXACT => Value::String(value.to_string()),

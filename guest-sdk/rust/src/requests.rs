@@ -1,4 +1,4 @@
-//! The request loop of the built-in sinks. Internal; not a stable API.
+//! The request loop of the built-in sinks.
 //!
 //! ```text
 //!  submit ─► waiting ─► start ─► in flight ─► receive ─► done

@@ -57,8 +57,7 @@ impl Description {
         }
     }
 
-    /// Describes a sink that sends every change as an event. Internal.
-    #[doc(hidden)]
+    /// Describes a sink that sends every change as an event.
     pub fn of_events(name: &str, version: &str) -> Self {
         Description {
             netted: false,

@@ -1,4 +1,4 @@
-//! One backoff for all concurrent requests to a service. Internal; not a stable API.
+//! One backoff for all concurrent requests to a service.
 //!
 //! A *round* is the period between two pauses. The first failure of a round pauses every request
 //! and lowers the concurrency. The other requests of that round were sent before the pause, so

@@ -123,14 +123,12 @@ pub enum ColumnType {
 }
 
 impl ColumnType {
-    /// Returns whether the type is a signed or unsigned integer, or `mz_timestamp`. Internal.
-    #[doc(hidden)]
+    /// Returns whether the type is a signed or unsigned integer, or `mz_timestamp`.
     pub fn is_integer(&self) -> bool {
         PlainText::of(self) == Some(PlainText::Integer)
     }
 
-    /// Returns the scalar type with this name in Materialize's catalog. Internal.
-    #[doc(hidden)]
+    /// Returns the scalar type with this name in Materialize's catalog.
     pub fn from_catalog_name(name: &str) -> Option<Self> {
         Some(match name {
             "boolean" => Self::Boolean,

@@ -1,4 +1,4 @@
-//! The wording of errors that several built-in sinks report. Internal; not a stable API.
+//! The wording of errors that several built-in sinks report.
 
 use std::ops::RangeInclusive;
 

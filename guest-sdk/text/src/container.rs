@@ -104,7 +104,6 @@ fn has_braces(ty: &Type) -> bool {
 }
 
 /// Reads `{item,...}` and returns the rest. `item` does the same for one item.
-#[doc(hidden)]
 #[inline]
 pub fn for_each_item<'t>(
     text: &'t str,
@@ -121,14 +120,12 @@ pub fn for_each_item<'t>(
 }
 
 /// Splits a map's entry into its key and the text after `=>`.
-#[doc(hidden)]
 pub fn split_key(text: &str) -> Option<(Cow<'_, str>, &str)> {
     let (key, rest) = token(text, b'=')?;
     Some((key, rest.strip_prefix("=>")?))
 }
 
 /// Splits off a quoted string, or else everything before a comma or `end`.
-#[doc(hidden)]
 pub fn token(text: &str, end: u8) -> Option<(Cow<'_, str>, &str)> {
     let find = |text: &str, a: u8, b: u8| text.bytes().position(|byte| byte == a || byte == b);
     let Some(mut rest) = text.strip_prefix('"') else {
@@ -167,7 +164,6 @@ fn braced(text: &str) -> Option<(Cow<'_, str>, &str)> {
 }
 
 /// Appends an element of an array, list or map, quoted where Materialize would quote it.
-#[doc(hidden)]
 pub fn write_element(text: &str, in_map: bool, out: &mut String) {
     let is_special = |byte: u8| match byte {
         b'{' | b'}' | b',' | b'"' | b'\\' => true,

@@ -7,7 +7,6 @@ const MICROS_PER_SECOND: i64 = 1_000_000;
 const MICROS_PER_DAY: i64 = 86_400 * MICROS_PER_SECOND;
 
 /// Days since 1970-01-01 of a date; `year` is astronomical (1 BC is 0).
-#[doc(hidden)]
 pub fn days_from_civil(year: i64, month: i64, day: i64) -> i64 {
     let y = if month <= 2 { year - 1 } else { year };
     let era = y.div_euclid(400);
@@ -18,7 +17,6 @@ pub fn days_from_civil(year: i64, month: i64, day: i64) -> i64 {
 }
 
 /// The year, month and day of a number of days since 1970-01-01.
-#[doc(hidden)]
 pub fn civil_from_days(days: i64) -> (i64, i64, i64) {
     let z = days + 719_468;
     let era = z.div_euclid(146_097);
@@ -253,7 +251,6 @@ pub fn write_timestamp(micros: i64, utc: bool, out: &mut Vec<u8>) {
 
 /// Writes an RFC 3339 date. Other years than 0 to 9999 get a sign and six digits, which is the expanded
 /// form of ISO 8601 that both JavaScript and Java parse.
-#[doc(hidden)]
 pub fn write_iso_date(days: i64, out: &mut Vec<u8>) {
     let (year, month, day) = civil_from_days(days);
     if (0..10_000).contains(&year) {
@@ -266,7 +263,6 @@ pub fn write_iso_date(days: i64, out: &mut Vec<u8>) {
 }
 
 /// Writes a date as [`write_iso_date`] does, the time, and with `utc` a `Z`.
-#[doc(hidden)]
 pub fn write_iso_timestamp(micros: i64, utc: bool, out: &mut Vec<u8>) {
     write_iso_date(micros.div_euclid(MICROS_PER_DAY), out);
     out.push(b'T');
@@ -275,7 +271,6 @@ pub fn write_iso_timestamp(micros: i64, utc: bool, out: &mut Vec<u8>) {
 }
 
 /// Parses the output of [`write_iso_date`].
-#[doc(hidden)]
 pub fn parse_iso_date(text: &[u8]) -> Option<i64> {
     let (sign, date) = match text {
         [b'-', date @ ..] => (-1, date),
@@ -286,7 +281,6 @@ pub fn parse_iso_date(text: &[u8]) -> Option<i64> {
 }
 
 /// Parses the output of [`write_iso_timestamp`], also with `+00:00` or trailing zeros.
-#[doc(hidden)]
 pub fn parse_iso_timestamp(text: &[u8]) -> Option<i64> {
     let local = text.strip_suffix(b"Z").or(text.strip_suffix(b"+00:00"));
     let mut parts = local.unwrap_or(text).splitn(2, |byte| *byte == b'T');

@@ -22,7 +22,6 @@ impl Type {
 
     /// Like [`Self::write_json`], but `scalar` writes each value that is neither NULL nor a container.
     /// Appends nothing and returns `None` if `scalar` does, or if the text is malformed.
-    #[doc(hidden)]
     pub fn write_json_with(
         &self,
         text: &str,
@@ -108,7 +107,6 @@ fn is_number(text: &[u8]) -> bool {
 }
 
 /// Appends UTF-8 text as a JSON string.
-#[doc(hidden)]
 pub fn write_json_string(text: &[u8], out: &mut Vec<u8>) {
     const HEX: &[u8; 16] = b"0123456789abcdef";
     out.push(b'"');
@@ -164,7 +162,6 @@ fn needs_escapes(text: &[u8]) -> bool {
 
 /// Like `extend_from_slice`, but faster for short slices in WebAssembly, where a copy of variable length is
 /// a call into the host. It is not `#[inline]`, because a sink that is optimised for size would make that call.
-#[doc(hidden)]
 pub fn append(bytes: &[u8], out: &mut Vec<u8>) {
     #[inline(always)]
     fn both_ends<const N: usize>(bytes: &[u8], out: &mut Vec<u8>) {

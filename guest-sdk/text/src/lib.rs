@@ -15,7 +15,6 @@ pub use datetime::{
 };
 pub use scalar::{parse_bytes, write_bytes, write_float32, write_float64};
 pub use types::Type;
-#[doc(hidden)]
 pub use {
     container::{for_each_item, split_key, token, write_element},
     datetime::{

@@ -61,13 +61,11 @@ pub fn parse_bytes(text: &[u8], out: &mut Vec<u8>) -> Option<()> {
 }
 
 /// Writes standard base64 with padding.
-#[doc(hidden)]
 pub fn write_base64(bytes: &[u8], out: &mut Vec<u8>) {
     out.extend_from_slice(STANDARD.encode(bytes).as_bytes());
 }
 
 /// Parses the output of [`write_base64`].
-#[doc(hidden)]
 pub fn parse_base64(text: &[u8]) -> Option<Vec<u8>> {
     STANDARD.decode(text).ok()
 }

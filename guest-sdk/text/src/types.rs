@@ -107,7 +107,6 @@ impl Type {
     }
 
     /// Whether the typed JSON of a value can differ from its JSON in the text form.
-    #[doc(hidden)]
     #[must_use]
     pub fn differs_from_text(&self) -> bool {
         self.is_container()
@@ -118,7 +117,6 @@ impl Type {
     }
 
     /// Whether this is an array, a list, a map or a record.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_container(&self) -> bool {
         matches!(
@@ -128,7 +126,6 @@ impl Type {
     }
 
     /// Appends the contract's `value-type.shape`.
-    #[doc(hidden)]
     pub fn write_shape(&self, out: &mut Vec<u8>) {
         let (start, element) = match self {
             Self::Array(element) => (r#"{"array":"#, element),
@@ -158,7 +155,6 @@ impl Type {
 }
 
 /// The name that `mz_columns` has for a type, which omits the elements of lists, maps and records.
-#[doc(hidden)]
 #[must_use]
 pub fn catalog_name(sql: &str) -> String {
     let (element, dimensions) = sql.split_at(sql.trim_end_matches("[]").len());

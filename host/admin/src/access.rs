@@ -95,7 +95,6 @@ impl Token {
     }
 
     /// Lets a tenant's token work with its sinks' dead letters, and verify and resnapshot them.
-    #[doc(hidden)]
     #[must_use]
     pub fn recovering(mut self) -> Self {
         self.caller.can_recover = true;

@@ -9,8 +9,7 @@ use crate::status::{Status, stuck_message};
 
 const WHILE_RETRYING: &str = "wait for the next retry, and fix the cause if the error persists";
 
-/// The texts of a status as data, so that a client can complete their commands. Internal.
-#[doc(hidden)]
+/// The texts of a status as data, so that a client can complete their commands.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
@@ -29,7 +28,6 @@ pub struct StatusParts {
 
 impl Status {
     /// Whether its worker is retrying an error, and the sink is not stuck yet.
-    #[doc(hidden)]
     pub fn is_retrying(&self) -> bool {
         let working = [Activity::Starting, Activity::Snapshot, Activity::Running];
         self.failures > 0
@@ -38,7 +36,6 @@ impl Status {
     }
 
     /// The parts of the status of a server that sends none.
-    #[doc(hidden)]
     #[allow(clippy::disallowed_methods, reason = "an older server")]
     pub fn parts_from_text(&self) -> StatusParts {
         let error = self.last_error.as_ref();

@@ -12,7 +12,6 @@ use utoipa::ToSchema;
 
 /// An error, split for display.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[doc(hidden)]
 pub struct Diagnostic {
     /// The error code, or the reason why the sink is stuck.
     pub code: String,
@@ -24,7 +23,6 @@ pub struct Diagnostic {
     pub help: Option<String>,
 }
 
-#[doc(hidden)]
 impl Diagnostic {
     /// Words a message for its reader. It is not escaped.
     pub fn new(code: &str, message: &Message, audience: &Audience) -> Self {

@@ -16,8 +16,7 @@ pub struct Fleet(
 );
 
 impl Fleet {
-    /// Says how the sinks that are added from now on are configured. Internal.
-    #[doc(hidden)]
+    /// Says how the sinks that are added from now on are configured.
     pub fn set_form(&self, form: Form) {
         self.1.get_or_init(|| form);
     }

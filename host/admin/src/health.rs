@@ -1,5 +1,4 @@
-//! Gathers the facts for the verdict on a sink's health, and puts that verdict into words. Internal
-//! to the host; not a stable API.
+//! Gathers the facts for the verdict on a sink's health, and puts that verdict into words.
 
 use std::sync::LazyLock;
 use std::time::Duration;

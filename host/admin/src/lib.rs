@@ -15,7 +15,6 @@ mod advice;
 mod audit;
 mod diagnostic;
 mod fleet;
-#[doc(hidden)]
 pub mod health;
 mod history;
 mod http;
@@ -25,7 +24,6 @@ mod operations;
 mod problem;
 mod queue;
 mod record;
-#[doc(hidden)]
 pub mod recovery;
 mod rollout;
 mod socket;
@@ -35,9 +33,7 @@ mod status_response;
 mod verification;
 
 pub use access::{Access, Scope, Token, WeakToken};
-#[doc(hidden)]
 pub use advice::StatusParts;
-#[doc(hidden)]
 pub use diagnostic::Diagnostic;
 pub use fleet::Fleet;
 pub use http::{
@@ -50,8 +46,6 @@ pub use problem::Problem;
 pub use record::{Name, OperatorRequest, Record, Setting, SinkInfo};
 pub use rollout::{Rollout, Started};
 pub use socket::{SocketError, folder as socket_folder, sockets};
-#[doc(hidden)]
 pub use staleness::Stale;
 pub use status::{Failure, Status, Trouble};
-#[doc(hidden)]
 pub use verification::LastVerification;

@@ -77,25 +77,21 @@ pub trait Operations: Send + Sync + 'static {
     }
 
     /// Runs a recovery command. Commands that only read may overlap with others for the same sink.
-    #[doc(hidden)]
     fn recover(&self, name: Name, command: Command) -> CommandResult<'_> {
         Box::pin(run_basic(self, name, command))
     }
 
-    /// The sink's last failure, or `null`. It can quote rows. Internal.
-    #[doc(hidden)]
+    /// The sink's last failure, or `null`. It can quote rows.
     fn last_failure(&self, _name: Name) -> Work<'_, Value> {
         Box::pin(async { Ok(Value::Null) })
     }
 
-    /// The failure of a sink that was removed because its first deployment failed. Internal.
-    #[doc(hidden)]
+    /// The failure of a sink that was removed because its first deployment failed.
     fn undeployed_failure(&self, _: &Name) -> Option<serde_json::Value> {
         None
     }
 
     /// Whether [`Self::recover`] accepts this sink although another process runs it.
-    #[doc(hidden)]
     fn runs_elsewhere(&self, _name: &Name) -> bool {
         false
     }
@@ -114,13 +110,11 @@ pub trait Operations: Send + Sync + 'static {
     }
 
     /// [`Self::deploy`] with a typed remedy in its error.
-    #[doc(hidden)]
     fn deploy_with_parts(&self, name: Name, upload: Upload) -> CommandResult<'_, String> {
         Box::pin(async { Ok(self.deploy(name, upload).await?) })
     }
 
     /// Deploys the version that the last deployment replaced. `name` is not validated.
-    #[doc(hidden)]
     fn rollback(&self, _name: Name) -> CommandResult<'_, String> {
         Box::pin(async { Err(Problem::no_uploads().into()) })
     }

@@ -45,7 +45,6 @@ impl Problem {
     }
 
     /// The token may not deploy or control sinks.
-    #[doc(hidden)]
     pub fn cannot_write() -> Self {
         let text = "this token cannot deploy or control sinks; ask the operator for the tenant's \
                     `deploy_token`, or on Kubernetes edit the Sink";
@@ -53,7 +52,6 @@ impl Problem {
     }
 
     /// The token may not recover sinks.
-    #[doc(hidden)]
     pub fn cannot_recover() -> Self {
         let text = "this token can list dead letters, but cannot show, replay or discard them, \
                     show a failure, verify or resnapshot; ask the operator for the tenant's `recovery_token`";

@@ -145,43 +145,36 @@ impl Record {
     }
 
     /// The reader of its errors.
-    #[doc(hidden)]
     pub fn audience(&self) -> Audience {
         Audience::of_named(self.state().form, &self.name.to_string())
     }
 
     /// Notes where the sink writes, in words.
-    #[doc(hidden)]
     pub fn set_target(&self, target: String) {
         self.state().target = Some(target);
     }
 
     /// Where the sink writes, once its component is loaded.
-    #[doc(hidden)]
     pub fn target(&self) -> Option<String> {
         self.state().target.clone()
     }
 
     /// Notes the result of counting the stored dead letters.
-    #[doc(hidden)]
     pub fn set_dead_letters(&self, count: DeadLetterCount) {
         self.state().dead_letters = Some(count);
     }
 
     /// The stored dead letters, or `None` if they could not be counted yet.
-    #[doc(hidden)]
     pub fn dead_letters(&self) -> Option<DeadLetterCount> {
         self.state().dead_letters
     }
 
     /// Notes what the process that writes the sink has published, if that is another one.
-    #[doc(hidden)]
     pub fn set_active(&self, active: Option<Evidence>) {
         self.state().active = active;
     }
 
     /// Returns the evidence that [`Self::set_active`] has noted.
-    #[doc(hidden)]
     pub fn active(&self) -> Option<Evidence> {
         self.state().active.clone()
     }
@@ -264,8 +257,7 @@ impl Record {
         self.rollout_failed_with(content, code, message, Message::new(message));
     }
 
-    /// [`Self::rollout_failed`] with the message that `text` was rendered from. Internal.
-    #[doc(hidden)]
+    /// [`Self::rollout_failed`] with the message that `text` was rendered from.
     pub fn rollout_failed_with(&self, content: u64, code: &str, text: &str, message: Message) {
         let mut state = self.state();
         state.rollout.failed = Some((content, Problem::conflict(code, text)));
@@ -284,7 +276,6 @@ impl Record {
     }
 
     /// Notes the configuration in the sink's files, or why they are invalid.
-    #[doc(hidden)]
     pub fn configured(&self, configured: Result<u64, Message>) {
         self.state().configured = Some(configured);
     }
@@ -322,14 +313,12 @@ impl Record {
     }
 
     /// Notes that the sink is paused, and will resume with this configuration.
-    #[doc(hidden)]
     pub fn paused_with(&self, content: u64) {
         self.is(Activity::Paused);
         self.state().paused_version = Some(content);
     }
 
     /// Whether the sink is paused, and will resume with this configuration.
-    #[doc(hidden)]
     pub fn is_paused_with(&self, content: u64) -> bool {
         let state = self.state();
         state.activity == Some(Activity::Paused) && state.paused_version == Some(content)

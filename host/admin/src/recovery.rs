@@ -1,4 +1,4 @@
-//! The commands that inspect and repair a sink's data, and their results. Internal.
+//! The commands that inspect and repair a sink's data, and their results.
 
 mod report;
 

@@ -12,11 +12,9 @@ pub struct Rollout {
     pub started: Option<Started>,
     /// The configuration that failed last, and why.
     pub failed: Option<(u64, Problem)>,
-    /// That failure as data, or an empty message. Internal.
-    #[doc(hidden)]
+    /// That failure as data, or an empty message.
     pub failure: Message,
-    /// The rows that were committed before the latest worker. Internal.
-    #[doc(hidden)]
+    /// The rows that were committed before the latest worker.
     pub rows: u64,
 }
 

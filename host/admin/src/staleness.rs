@@ -4,7 +4,6 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 /// An object whose frontier stands still in Materialize, although it has no refresh schedule.
-#[doc(hidden)]
 #[derive(Clone, Serialize, ToSchema)]
 pub struct Stale {
     /// The object.

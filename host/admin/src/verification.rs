@@ -8,7 +8,6 @@ use utoipa::ToSchema;
 use crate::record::Record;
 
 /// The result of a worker's last comparison of its target with its views. It has no keys or values.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct LastVerification {

@@ -149,11 +149,10 @@ impl Builtin {
         })
     }
 
-    /// [`Self::preset`] with the values of environment variables, such as a region. Internal.
+    /// [`Self::preset`] with the values of environment variables, such as a region.
     ///
     /// # Errors
     /// Returns an error if this sink cannot write to such an address.
-    #[doc(hidden)]
     pub fn preset_in(
         &self,
         address: &str,

@@ -11,6 +11,5 @@ mod queues;
 mod target;
 
 pub use builtin::Builtin;
-#[doc(hidden)]
 pub use protocol::Protocol;
 pub use target::{Preset, TargetError};

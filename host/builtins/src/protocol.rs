@@ -6,8 +6,7 @@ use url::Url;
 use crate::presets;
 use crate::target::{Preset, Target, TargetError};
 
-/// How a component reaches its target. Internal.
-#[doc(hidden)]
+/// How a component reaches its target.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Protocol {
     /// With requests at or below a URL.
@@ -18,7 +17,6 @@ pub enum Protocol {
     Redis,
 }
 
-#[doc(hidden)]
 impl Protocol {
     /// The protocol that the scheme of `address` names; by default HTTP.
     pub fn of(address: &str) -> Self {

@@ -43,7 +43,6 @@ pub struct Preset {
     /// For an event sink whose checkpoint is local: what distinguishes its receiver from others.
     pub receiver: Option<String>,
     /// Why the tables may be used only from a file that the operator has asked for, and what to do.
-    #[doc(hidden)]
     pub needs_file: Option<&'static str>,
 }
 
@@ -61,7 +60,6 @@ pub enum TargetError {
     #[error("cannot have {0}")]
     Unsupported(&'static str),
     /// It does not name a target of this sink.
-    #[doc(hidden)]
     #[error("must be {0}")]
     Expected(&'static str),
 }

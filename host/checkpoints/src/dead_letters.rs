@@ -131,8 +131,7 @@ pub enum DeadLetterTableError {
 }
 
 impl DeadLetterTableError {
-    /// What is wrong, and what to do. Internal.
-    #[doc(hidden)]
+    /// What is wrong, and what to do.
     #[allow(clippy::disallowed_methods, reason = "released `DeadLetterTableError`")]
     pub fn message(&self) -> Message {
         match self {
@@ -199,15 +198,13 @@ impl DeadLetterTable {
         Ok(())
     }
 
-    /// Reads whose the rows with this key are. Internal.
-    #[doc(hidden)]
+    /// Reads whose the rows with this key are.
     pub fn stamp(&mut self) -> Result<Option<String>, Error> {
         let rows = self.query_if_exists(READ_STAMP, &[])?;
         Ok(rows.first().and_then(|row| row.try_get(0).ok()))
     }
 
-    /// Stores a stamp, unless another one than `expected` is there. Internal.
-    #[doc(hidden)]
+    /// Stores a stamp, unless another one than `expected` is there.
     pub fn set_stamp(&mut self, expected: Option<&str>, stamp: &str) -> Result<(), Error> {
         let values = [stamp, expected.unwrap_or_default()];
         match self.query(WRITE_STAMP, &values) {
@@ -220,21 +217,18 @@ impl DeadLetterTable {
         }
     }
 
-    /// Deletes the stamp. Internal.
-    #[doc(hidden)]
+    /// Deletes the stamp.
     pub fn remove_stamp(&mut self) -> Result<(), Error> {
         self.query_if_exists(DELETE_STAMP, &[]).map(drop)
     }
 
-    /// Adds the dead letters of another key, and returns the ids that it lacks. Internal.
-    #[doc(hidden)]
+    /// Adds the dead letters of another key, and returns the ids that it lacks.
     pub fn copy_from(&mut self, key: &str) -> Result<Vec<String>, Error> {
         let rows = self.query_if_exists(COPY, &[key])?;
         Ok(rows.iter().filter_map(|row| row.try_get(0).ok()).collect())
     }
 
-    /// Moves dead letters to the key `KEY@replaced`. Internal.
-    #[doc(hidden)]
+    /// Moves dead letters to the key `KEY@replaced`.
     pub fn set_aside(&mut self, ids: &[String]) -> Result<(), Error> {
         self.query_if_exists(SET_ASIDE, &[&ids.join(" ")]).map(drop)
     }
@@ -247,8 +241,7 @@ impl DeadLetterTable {
         self.query_if_exists(MOVE, &[key]).map(drop)
     }
 
-    /// The other keys of the same sink id, each with its number of rows that this key lacks. Internal.
-    #[doc(hidden)]
+    /// The other keys of the same sink id, each with its number of rows that this key lacks.
     pub fn other_keys(&mut self) -> Result<Vec<(String, i64)>, Error> {
         let rows = self.query_if_exists(OTHER_KEYS, &[])?;
         let parse = |row: &Row| Some((row.try_get(0).ok()?, row.try_get(1).ok()?));

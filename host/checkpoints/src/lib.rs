@@ -16,7 +16,6 @@ mod dead_letters;
 mod disk;
 mod file;
 mod format;
-#[doc(hidden)]
 pub mod ledger;
 mod postgres;
 mod session;

@@ -160,7 +160,6 @@ impl Comparison {
 
     /// Expects the target to have only one row for each key, which may be any of the view's rows
     /// with that key. Call this after the view's last change.
-    #[doc(hidden)]
     pub fn merge_duplicates(&mut self) {
         for state in self.keys.values_mut() {
             state.min_count = state.min_count.min(1);
@@ -170,7 +169,6 @@ impl Comparison {
 
     /// Excludes the target rows that belong to other writers, and returns their number. Call this
     /// after the target's last row.
-    #[doc(hidden)]
     pub fn remove_other_rows(&mut self, rejections: &Rejections) -> u64 {
         let mut removed = 0;
         for (key, state) in &mut self.keys {
@@ -186,13 +184,11 @@ impl Comparison {
     }
 
     /// Allows the target to lack a key, because its row may have expired.
-    #[doc(hidden)]
     pub fn expire(&mut self, key: Vec<u8>) {
         self.keys.entry(key).or_default().is_expired = true;
     }
 
     /// Returns the number of missing rows that may have expired. [`Counts`] excludes these rows.
-    #[doc(hidden)]
     pub fn expired(&self) -> u64 {
         let expired = self.keys.values().filter(|state| state.is_expired);
         expired
@@ -208,7 +204,6 @@ impl Comparison {
 
     /// Like [`Self::finish`], but counts a key as rejected only if a dead letter explains its
     /// difference.
-    #[doc(hidden)]
     pub fn finish_with(self, rejections: &Rejections, most: usize) -> (Counts, Vec<Difference>) {
         self.tally(|key, state| rejections.explain(key, state), most)
     }

@@ -56,8 +56,7 @@ pub struct Form {
     key: usize,
     has_key: bool,
     left_out: Vec<String>,
-    /// Additional results, which the caller sets after a comparison. Internal.
-    #[doc(hidden)]
+    /// Additional results, which the caller sets after a comparison.
     pub notes: Notes,
     /// The normalizations that the sink declares, by column name.
     normalizations: BTreeMap<String, Vec<Normalization>>,
@@ -82,8 +81,7 @@ impl Form {
         Self::with_values(view, envelope, ValueForm::Text, page)
     }
 
-    /// Like [`Self::new`], for a target that stores its values in the form `values`. Internal.
-    #[doc(hidden)]
+    /// Like [`Self::new`], for a target that stores its values in the form `values`.
     pub fn with_values(
         view: &View,
         envelope: Envelope,
@@ -98,7 +96,6 @@ impl Form {
 
     /// Like [`Self::with_values`], but compares the columns that `is_there` selects. `page` only
     /// supplies the sink's declarations.
-    #[doc(hidden)]
     pub fn with_columns(
         view: &View,
         envelope: Envelope,
@@ -168,27 +165,23 @@ impl Form {
     }
 
     /// Returns the sink's expiry declaration, if rows expire in the target.
-    #[doc(hidden)]
     pub fn expiry(&self) -> Option<&Expiry> {
         self.expiry.as_ref()
     }
 
     /// Returns whether deleting a row could change data that the sink has not written, for example
     /// through a foreign key.
-    #[doc(hidden)]
     pub fn is_referenced(&self) -> bool {
         self.is_referenced
     }
 
     /// Returns how the target itself changes rows, according to the sink.
-    #[doc(hidden)]
     pub fn influences(&self) -> &Influences {
         &self.influences
     }
 
     /// Returns the names of the target's triggers if they can explain `counts`, by having changed or
     /// skipped a row. Without a key, a changed row also counts as missing.
-    #[doc(hidden)]
     pub fn suspected_triggers(&self, counts: &Counts) -> &[String] {
         if counts.different + counts.missing > 0 {
             &self.triggers
@@ -233,14 +226,12 @@ impl Form {
     ///
     /// # Errors
     /// Returns [`PageError::NoRows`] if `page` is malformed, possibly after some calls of `each`.
-    #[doc(hidden)]
     pub fn for_each_row(&self, page: &str, mut each: impl FnMut(&Row)) -> Result<(), PageError> {
         self.for_each_row_with_members(page, |row, _| each(row))
     }
 
     /// Like [`Self::for_each_row`], but `each` also receives a function that tests whether the JSON
     /// row has a member, given the member's name and likely position.
-    #[doc(hidden)]
     pub fn for_each_row_with_members(
         &self,
         page: &str,
@@ -323,7 +314,6 @@ impl Form {
     }
 
     /// Returns the names of the columns in which two rows differ, given the [`Row::rest`] of each.
-    #[doc(hidden)]
     pub fn differing<'a>(&'a self, view: &'a [u8], target: &'a [u8]) -> Vec<&'a str> {
         let view = self.rest(view);
         let target = self.rest(target).into_iter().enumerate();

@@ -24,19 +24,13 @@ mod page;
 #[cfg(test)]
 mod tests;
 mod typed;
-#[doc(hidden)]
 pub mod verification;
 
-#[doc(hidden)]
 pub use comparison::rejections::Rejections;
 pub use comparison::{Change, Comparison, Counts, Difference, Fault};
-#[doc(hidden)]
 pub use expiry::Expiry;
 pub use form::{Form, Row, count};
-#[doc(hidden)]
 pub use influences::Influences;
-#[doc(hidden)]
 pub use notes::Notes;
 pub use page::PageError;
-#[doc(hidden)]
 pub use typed::normal_key;

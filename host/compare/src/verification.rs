@@ -1,5 +1,5 @@
 //! Decides when a worker compares its target with its views and whether it repairs differences, and
-//! records the result. Internal to the host; not a stable API.
+//! records the result.
 //!
 //! ```text
 //!   due ─> compare ─differs─> compare again ─confirmed─> refused? ─no─> repair ─> compare again

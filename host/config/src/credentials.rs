@@ -163,13 +163,11 @@ impl Config {
     }
 
     /// The signing rules that have a cloud identity, by name. They are not in [`Self::signing`].
-    #[doc(hidden)]
     pub fn identity_rules(&self) -> &BTreeMap<String, IdentityRule> {
         &self.identity_rules
     }
 
     /// Whether emulators replace the target, so that no real credentials are needed.
-    #[doc(hidden)]
     pub fn is_emulated(&self) -> bool {
         self.has_placeholder_secrets || !self.test.stand_ins.is_empty()
     }

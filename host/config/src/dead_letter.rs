@@ -64,8 +64,6 @@ pub(crate) struct TenantDeadLetter {
     pub store: Option<DeadLetterStore>,
 }
 
-/// Internal.
-#[doc(hidden)]
 impl crate::Config {
     pub fn set_default_dead_letters(&mut self, path: Option<PathBuf>) {
         self.dead_letter.path.clone_from(&path);

@@ -20,8 +20,7 @@ const TENANT_SECTIONS: [&str; 8] = [
     "sink",
 ];
 
-/// The TOML of a configuration, and the edits that were made to it. Internal.
-#[doc(hidden)]
+/// The TOML of a configuration, and the edits that were made to it.
 #[derive(Clone)]
 pub struct Document {
     original: String,
@@ -41,7 +40,6 @@ struct Edit {
     value: Value,
 }
 
-#[doc(hidden)]
 impl Document {
     /// Checks only the syntax and the version, because edits may supply what is missing.
     pub fn parse(text: &str, path: &Path) -> Result<Self, ConfigError> {

@@ -79,8 +79,7 @@ impl ConfigError {
         }
     }
 
-    /// The problem and the remedy as data. Internal.
-    #[doc(hidden)]
+    /// The problem and the remedy as data.
     #[allow(clippy::disallowed_methods, reason = "released `ConfigError`")]
     pub fn message(&self) -> Message {
         // The variants are released, so the advice in their strings cannot get a field of its own.
@@ -135,8 +134,7 @@ impl ConfigError {
         }
     }
 
-    /// The field of `file` that a result of [`Self::message`] is about. Internal.
-    #[doc(hidden)]
+    /// The field of `file` that a result of [`Self::message`] is about.
     pub fn field_in<'a>(message: &'a Message, file: &Path) -> Option<&'a str> {
         let mut parts = message.parts();
         match (parts.next()?, parts.nth(1)?) {
@@ -177,8 +175,7 @@ pub(crate) fn correction<'a>(name: &str, known: impl Iterator<Item = &'a str>) -
     closest(name, known).map(|closest| format!("; rename it to `{closest}`"))
 }
 
-/// The one of `known` that `name` probably misspells. Internal.
-#[doc(hidden)]
+/// The one of `known` that `name` probably misspells.
 pub fn closest<'a>(name: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     let distances = known.map(|known| (strsim::osa_distance(name, known), known));
     let (distance, closest) = distances.min()?;

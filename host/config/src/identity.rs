@@ -1,4 +1,4 @@
-//! Signing rules whose credentials come from a cloud identity. Internal.
+//! Signing rules whose credentials come from a cloud identity.
 //!
 //! Only the operator's files can hold these rules. Each names every file and endpoint that it uses, and
 //! nothing is discovered from the environment.
@@ -14,7 +14,6 @@ const GOOGLE_STS_URL: &str = "https://sts.googleapis.com/v1/token";
 const GOOGLE_SCOPE: &str = "https://www.googleapis.com/auth/cloud-platform";
 
 /// A signing rule with an `identity`.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct IdentityRule {
     /// The hosts for which it signs, written like `grants.http`.
@@ -24,7 +23,6 @@ pub struct IdentityRule {
 }
 
 /// The settings of one cloud provider.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Cloud {
     /// Signature Version 4 with temporary credentials.
@@ -41,7 +39,6 @@ pub enum Cloud {
 }
 
 /// A source of temporary AWS credentials.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AwsIdentity {
     /// `AssumeRoleWithWebIdentity` at the STS in `url`.
@@ -58,7 +55,6 @@ pub enum AwsIdentity {
 }
 
 /// A source of Google access tokens.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum GoogleIdentity {
     /// A JSON key file in a secret. With `url`, a key that has another `token_uri` is refused.
@@ -73,7 +69,6 @@ pub enum GoogleIdentity {
     },
 }
 
-#[doc(hidden)]
 impl IdentityRule {
     /// The secret that holds its key, if it has one.
     pub fn secret(&self) -> Option<&String> {

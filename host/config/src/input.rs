@@ -1,4 +1,4 @@
-//! Reads files and values that users supply, checking their size and nesting first. Internal.
+//! Reads files and values that users supply, checking their size and nesting first.
 
 use std::io::{self, ErrorKind};
 use std::path::Path;

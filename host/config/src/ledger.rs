@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use crate::Config;
 use crate::values::bytes;
 
-/// `[ledger]`. Internal; not a stable API.
+/// `[ledger]`.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields, expecting = "a table")]
 #[non_exhaustive]
@@ -34,7 +34,7 @@ impl Default for LedgerSettings {
     }
 }
 
-/// The value of `ledger.store`. Internal; not a stable API.
+/// The value of `ledger.store`.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "String")]
 #[non_exhaustive]
@@ -69,8 +69,7 @@ impl LedgerSettings {
 
 impl Config {
     /// A string that differs between sinks with the same id and other servers or targets. It can
-    /// contain credentials, so only a digest of it may be stored. Internal.
-    #[doc(hidden)]
+    /// contain credentials, so only a digest of it may be stored.
     pub fn endpoints(&self) -> String {
         let url = &self.materialize.url;
         let server = url
@@ -84,8 +83,7 @@ impl Config {
         json!([server, self.sink, postgres, self.capabilities.0]).to_string()
     }
 
-    /// The addresses of the databases that the sink may use, by setting. Internal.
-    #[doc(hidden)]
+    /// The addresses of the databases that the sink may use, by setting.
     pub fn target_addresses(&self) -> BTreeMap<String, String> {
         fn urls(path: String, value: &Value, found: &mut BTreeMap<String, String>) {
             match value {

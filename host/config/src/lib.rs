@@ -20,7 +20,6 @@ mod expand;
 mod file;
 mod grants;
 mod identity;
-#[doc(hidden)]
 pub mod input;
 mod json_schema;
 mod ledger;
@@ -28,7 +27,6 @@ mod limits;
 mod materialize;
 mod parse;
 mod postgres;
-#[doc(hidden)]
 pub mod provenance;
 mod rate;
 mod registry;
@@ -57,22 +55,17 @@ pub use admin::{Admin, ServerTls, TokenSource};
 pub use checkpoint::{Checkpoint, CheckpointStore};
 pub use component::{Component, ComponentLimits};
 pub use dead_letter::{DeadLetter, DeadLetterStore};
-#[doc(hidden)]
 pub use document::Document;
 pub use error::ConfigError;
-#[doc(hidden)]
 pub use error::closest;
 pub use file::{Buffer, Commit, Retry, WriteFailure};
 pub use grants::{GrantTls, Grants, HttpGrant, Proxy};
-#[doc(hidden)]
 pub use identity::{AwsIdentity, Cloud, GoogleIdentity, IdentityRule};
-#[doc(hidden)]
 pub use ledger::{LedgerSettings, LedgerStore};
 pub use limits::Limits;
 pub use materialize::Materialize;
 pub use postgres::PostgresConnection;
 pub use rate::HttpRate;
-#[doc(hidden)]
 pub use rate::RequestQuota;
 pub use registry::{ComponentPlace, Image, Registry};
 pub use secrets::from_file as password_from_file;
@@ -82,9 +75,7 @@ pub use source::{HistoryLoss, KeyViolation, NewColumns, Source, SourceView};
 pub use test::{Emulator, Test};
 pub use url_length::{UrlError, parse_url};
 pub use values::{bytes as deserialize_size, duration as deserialize_duration, parse_duration};
-#[doc(hidden)]
 pub use verify::VerifySettings;
-#[doc(hidden)]
 pub use violation::Violation;
 
 /// A configuration with every setting, its default and its meaning.
@@ -146,11 +137,9 @@ pub struct Config {
     pub registries: BTreeMap<String, Registry>,
     /// Where the host keeps the checkpoint, if the sink cannot.
     pub checkpoint: Checkpoint,
-    /// Where the host keeps the ledger. Internal.
-    #[doc(hidden)]
+    /// Where the host keeps the ledger.
     pub ledger: LedgerSettings,
-    /// When the worker compares and repairs its target. Internal.
-    #[doc(hidden)]
+    /// When the worker compares and repairs its target.
     pub verify: VerifySettings,
     /// The limits of the sandbox.
     pub limits: Limits,
@@ -162,8 +151,7 @@ pub struct Config {
     pub sink: Value,
     /// What `mz-wasm-sink test` does in another way.
     pub test: Test,
-    /// What the text does not say. Internal.
-    #[doc(hidden)]
+    /// What the text does not say.
     pub provenance: provenance::Provenance,
     identity_rules: BTreeMap<String, IdentityRule>,
     request_quotas: Vec<RequestQuota>,
@@ -244,14 +232,12 @@ impl Config {
         })
     }
 
-    /// Whether the sink belongs to a tenant of `serve`. Internal.
-    #[doc(hidden)]
+    /// Whether the sink belongs to a tenant of `serve`.
     pub fn is_served(&self) -> bool {
         self.runner == mz_sink_core::recovery::Runner::Supervisor
     }
 
-    /// The quotas in `limits.http_rate`. Internal.
-    #[doc(hidden)]
+    /// The quotas in `limits.http_rate`.
     pub fn request_quotas(&self) -> &[RequestQuota] {
         &self.request_quotas
     }
@@ -363,8 +349,7 @@ impl Config {
         Ok(self)
     }
 
-    /// Sets `target.other_rows`. Internal.
-    #[doc(hidden)]
+    /// Sets `target.other_rows`.
     pub fn set_other_rows(&mut self, other_rows: OtherRows) {
         self.target.other_rows = Some(other_rows);
     }
@@ -458,8 +443,7 @@ impl Config {
         }
     }
 
-    /// What [`Self::check_sink`] finds, by setting. Fails if the schema cannot be used. Internal.
-    #[doc(hidden)]
+    /// What [`Self::check_sink`] finds, by setting. Fails if the schema cannot be used.
     pub fn sink_violations(&self, schema_json: &str) -> Result<Vec<Violation>, ConfigError> {
         schema::violations(schema_json, &self.sink)
     }
@@ -527,5 +511,4 @@ fn complete(file: &mut file::File, path: &Path, env: impl Fn(&str) -> Option<Str
 }
 
 /// The default `User-Agent` of the host's HTTP clients. Firewalls refuse requests without one.
-#[doc(hidden)]
 pub const USER_AGENT: &str = concat!("mz-wasm-sink/", env!("CARGO_PKG_VERSION"));

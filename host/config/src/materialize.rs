@@ -87,8 +87,7 @@ fn budget<'de, D: Deserializer<'de>>(deserializer: D) -> Result<MemoryBudget, D:
 }
 
 impl Config {
-    /// The budget for the memory of Materialize's `environmentd`. Internal.
-    #[doc(hidden)]
+    /// The budget for the memory of Materialize's `environmentd`.
     pub fn memory_budget(&self) -> MemoryBudget {
         self.memory_budget
     }

@@ -163,8 +163,7 @@ pub(super) fn explain(error: &serde_path_to_error::Error<toml::de::Error>) -> (S
 }
 
 impl ConfigError {
-    /// The name of an unknown top-level field that resembles no known one. Internal.
-    #[doc(hidden)]
+    /// The name of an unknown top-level field that resembles no known one.
     pub fn unknown_section(&self) -> Option<&str> {
         let Self::Field { message, .. } = self else {
             return None;

@@ -1,4 +1,4 @@
-//! What the host has found out about a configuration that its text does not say. Internal.
+//! What the host has found out about a configuration that its text does not say.
 
 use std::path::PathBuf;
 use std::time::Instant;

@@ -27,8 +27,7 @@ pub struct HttpRate {
     pub received_per_second: Option<NonZeroU32>,
 }
 
-/// At most `requests` requests in any `period`. Internal.
-#[doc(hidden)]
+/// At most `requests` requests in any `period`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RequestQuota {
     pub requests: NonZeroU32,

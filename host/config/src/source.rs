@@ -78,8 +78,7 @@ pub struct SourceView {
 }
 
 impl SourceView {
-    /// Returns the name that the sink sees, or `None` if `object` is not a valid name. Internal.
-    #[doc(hidden)]
+    /// Returns the name that the sink sees, or `None` if `object` is not a valid name.
     pub fn name_in_sink(&self) -> Option<String> {
         self.name
             .clone()
@@ -261,20 +260,17 @@ impl From<SourceSection> for Source {
 const STREAM_ABOVE: u64 = 32 << 20;
 
 impl Config {
-    /// `source.typed_values`, unless it is omitted. Internal.
-    #[doc(hidden)]
+    /// `source.typed_values`, unless it is omitted.
     pub fn typed_values(&self) -> Option<bool> {
         self.source_section.typed_values
     }
 
-    /// Sets `source.typed_values`. Internal.
-    #[doc(hidden)]
+    /// Sets `source.typed_values`.
     pub fn enable_typed_values(&mut self) {
         self.source_section.typed_values = Some(true);
     }
 
-    /// The settings from which a [`SinkSpec`] is resolved. Internal.
-    #[doc(hidden)]
+    /// The settings from which a [`SinkSpec`] is resolved.
     pub fn source_settings(&self) -> Settings {
         let section = &self.source_section;
         let views = self.source.views();

@@ -60,27 +60,23 @@ impl From<TestSection> for Test {
 }
 
 impl Config {
-    /// `test.seed`, the command that creates the records of another writer. Internal.
-    #[doc(hidden)]
+    /// `test.seed`, the command that creates the records of another writer.
     pub fn test_seed(&self) -> Option<&[String]> {
         self.test_section.seed.as_deref()
     }
 
-    /// `test.emulate_embeddings`, the URL of an embeddings service to emulate. Internal.
-    #[doc(hidden)]
+    /// `test.emulate_embeddings`, the URL of an embeddings service to emulate.
     pub fn emulated_embeddings(&self) -> Option<&str> {
         self.test_section.emulate_embeddings.as_deref()
     }
 
-    /// Whether running emulators replace the target, and not only its embeddings service. Internal.
-    #[doc(hidden)]
+    /// Whether running emulators replace the target, and not only its embeddings service.
     pub fn emulates_target(&self) -> bool {
         let mut urls = self.test.stand_ins.keys();
         urls.any(|url| Some(url.as_str()) != self.emulated_embeddings())
     }
 
-    /// `[test.samples]` by `COLUMN` or `VIEW.COLUMN`, in Materialize's text form. Internal.
-    #[doc(hidden)]
+    /// `[test.samples]` by `COLUMN` or `VIEW.COLUMN`, in Materialize's text form.
     pub fn test_samples(&self) -> Result<BTreeMap<String, Vec<String>>, ConfigError> {
         let text = |value: &Value| match value {
             Value::String(text) => Some(text.clone()),

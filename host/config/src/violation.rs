@@ -13,8 +13,7 @@ const COMPARED: [(&str, &[&str]); 5] = [
     ("source.views", &["source.object"]),
 ];
 
-/// What is wrong with one setting. Internal.
-#[doc(hidden)]
+/// What is wrong with one setting.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
     /// The path of the setting.
@@ -27,7 +26,6 @@ pub struct Violation {
     pub text: String,
 }
 
-#[doc(hidden)]
 impl Violation {
     /// A setting that has a value it cannot have.
     pub fn invalid(field: &str, message: &str) -> Self {
@@ -57,7 +55,6 @@ impl Violation {
     }
 }
 
-#[doc(hidden)]
 impl ConfigError {
     /// The error for what [`crate::Config::sink_violations`] has found.
     pub fn of_sink(file: &Path, violations: &[Violation]) -> Self {

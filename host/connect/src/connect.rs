@@ -29,8 +29,7 @@ use crate::transport::{Peer, Transport};
 static CANCEL_REQUESTS: RwLock<()> = RwLock::const_new(());
 
 /// Waits up to `limit` for the cancel requests in flight, and holds back new ones until the result is
-/// dropped. A runtime that shuts down would otherwise close their sockets before the server does. Internal.
-#[doc(hidden)]
+/// dropped. A runtime that shuts down would otherwise close their sockets before the server does.
 pub async fn finish_cancel_requests(limit: Duration) -> Option<RwLockWriteGuard<'static, ()>> {
     tokio::time::timeout(limit, CANCEL_REQUESTS.write())
         .await
@@ -48,8 +47,7 @@ pub struct Connected {
     /// The version of Materialize, such as `v26.23.1 (4d0f6b2)`, as reported when the session began;
     /// `None` if the server is not Materialize.
     pub mz_version: Option<String>,
-    /// Takes rows past `client`. Internal.
-    #[doc(hidden)]
+    /// Takes rows past `client`.
     pub tap: RowTap,
     cancel: CancelToken,
     peer: Peer,

@@ -22,31 +22,24 @@ mod options;
 mod passfile;
 mod refusal;
 mod scram;
-#[doc(hidden)]
 pub mod secret;
 mod session;
 mod tap;
-#[doc(hidden)]
 pub mod tcp;
 pub mod tls;
 mod transport;
 mod url;
 mod warnings;
 
-#[doc(hidden)]
 pub use connect::finish_cancel_requests;
 pub use connect::{Connected, ConnectionTask, Lost, connect};
 pub use error::TooLong;
 pub use error::connection as not_connected;
 pub use options::{ConnectOptions, ConnectSource, Names};
 pub use refusal::OptionsError;
-#[doc(hidden)]
 pub use refusal::Problem;
-#[doc(hidden)]
 pub use session::{READ_ONLY, SessionInfo};
-#[doc(hidden)]
 pub use tap::RowTap;
-#[doc(hidden)]
 pub use warnings::warnings;
 
 const DEFAULT_PORT: u16 = 5432;

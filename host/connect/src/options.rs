@@ -146,8 +146,7 @@ impl ConnectOptions {
         self.longest_message = longest;
     }
 
-    /// Prefers the host that accepts writes, if the URL has several and asks for no kind. Internal.
-    #[doc(hidden)]
+    /// Prefers the host that accepts writes, if the URL has several and asks for no kind.
     pub fn prefer_primary(&mut self) {
         if self.config.get_hosts().len() > 1
             && self.config.get_target_session_attrs() == TargetSessionAttrs::Any

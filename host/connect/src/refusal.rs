@@ -10,15 +10,13 @@ pub struct OptionsError {
 }
 
 impl OptionsError {
-    /// Internal: the cause, for the error type of `mz-sink-source`.
-    #[doc(hidden)]
+    /// The cause, for the error type of `mz-sink-source`.
     pub fn into_problem(self) -> Problem {
         self.problem
     }
 }
 
 /// What is wrong with a URL. Never holds any part of it but a host or a file name.
-#[doc(hidden)]
 #[derive(Debug, thiserror::Error)]
 pub enum Problem {
     /// Not a valid PostgreSQL URL.

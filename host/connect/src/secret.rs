@@ -1,4 +1,4 @@
-//! Reads passwords and other secrets. Internal.
+//! Reads passwords and other secrets.
 
 use std::fs::File;
 use std::io::{self, Read};

@@ -23,12 +23,10 @@ pub(crate) struct State {
     pub(crate) consumer: Option<Waker>,
 }
 
-/// The shared end of a connection's tap. Internal.
-#[doc(hidden)]
+/// The shared end of a connection's tap.
 #[derive(Clone, Default)]
 pub struct RowTap(Arc<Mutex<State>>);
 
-#[doc(hidden)]
 impl RowTap {
     pub(crate) fn state(&self) -> MutexGuard<'_, State> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)

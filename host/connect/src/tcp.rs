@@ -1,4 +1,4 @@
-//! Connects to whichever address of a host name answers first (Happy Eyeballs, RFC 8305). Internal.
+//! Connects to whichever address of a host name answers first (Happy Eyeballs, RFC 8305).
 
 use std::collections::VecDeque;
 use std::hash::{BuildHasher, RandomState};

@@ -18,8 +18,7 @@ pub(crate) fn warn_once(warning: String) {
     }
 }
 
-/// The warnings of all connections of this process so far, so not for showing to one tenant. Internal.
-#[doc(hidden)]
+/// The warnings of all connections of this process so far, so not for showing to one tenant.
 pub fn warnings() -> Vec<String> {
     let warnings = WARNINGS.lock().unwrap_or_else(PoisonError::into_inner);
     warnings.iter().cloned().collect()

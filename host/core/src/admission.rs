@@ -1,5 +1,4 @@
 //! Decides whether a worker or an operator command may continue writing from a stored checkpoint.
-//! Internal to the host; not a stable API.
 //!
 //! Every writer must pass [`admit`], which compares the environment, the component, the objects and
 //! the settings with the checkpoint. The tenant's grants were already applied when the objects were

@@ -86,8 +86,7 @@ pub trait BatchRows: Send {
     }
 
     /// Returns the encoded checkpoint that records the origin (storage shard) of the rows of
-    /// `view`. `None` means the checkpoint that this batch commits. Internal to the host.
-    #[doc(hidden)]
+    /// `view`. `None` means the checkpoint that this batch commits.
     fn origin_checkpoint(&self, view: u32) -> Option<&str> {
         let _ = view;
         None
@@ -116,8 +115,7 @@ pub trait BatchRows: Send {
     /// Moves back to the first row of the batch.
     fn rewind(&mut self);
 
-    /// Moves to the row at this position. Internal to the host.
-    #[doc(hidden)]
+    /// Moves to the row at this position.
     fn seek(&mut self, row: u64) -> Result<(), PullError> {
         Err(PullError::Limit(format!(
             "this batch cannot seek to row {row}"
@@ -148,15 +146,13 @@ pub trait BatchRows: Send {
         self.reject(row, category, message)
     }
 
-    /// Describes these rows if they are a piece of a leased sink's batch. Internal.
-    #[doc(hidden)]
+    /// Describes these rows if they are a piece of a leased sink's batch.
     fn piece(&self) -> Option<Piece> {
         None
     }
 }
 
-/// Some rows of a leased sink's batch, which it writes without a commit. Internal.
-#[doc(hidden)]
+/// Some rows of a leased sink's batch, which it writes without a commit.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Piece {
     /// The number of rows that the sink has rejected in the earlier pieces of the batch.
@@ -177,8 +173,7 @@ pub struct Failure {
 }
 
 impl Failure {
-    /// Whether a retryable failure defers the write, so that the batch may grow. Internal.
-    #[doc(hidden)]
+    /// Whether a retryable failure defers the write, so that the batch may grow.
     pub fn is_deferral(&self) -> bool {
         self.code == "mz-deferred"
     }

@@ -23,10 +23,8 @@ pub use error::CatalogError;
 pub use identity::{Change, IdentityPolicy, Reconciled, check_identity};
 pub use look_up::{BatchLookUp, LookUp};
 pub use name::{ObjectName, split_name};
-#[doc(hidden)]
 pub use name::{ObjectRef, is_allowed};
 pub use resolved::{LookUpResult, Refresh, ResolvedObject};
-#[doc(hidden)]
 pub use singleton::{EarlierKey, SINGLETON_KEY};
 
 use crate::statements::identifier;

@@ -140,8 +140,7 @@ pub enum CheckpointError {
 }
 
 impl CheckpointError {
-    /// Returns the error message with its remedy. Internal to the host.
-    #[doc(hidden)]
+    /// Returns the error message with its remedy.
     pub fn message(&self) -> Message {
         match self {
             Self::TooLong(bytes) => Message::new(format!(
@@ -229,7 +228,6 @@ impl Checkpoint {
 
     /// Returns the annotations in the nonce. Falling back to the default is safe, because
     /// [`Self::parse`] refuses a checkpoint with corrupt annotations.
-    #[doc(hidden)]
     pub fn annotations(&self) -> Annotations {
         Annotations::parse(&self.nonce).unwrap_or_default()
     }
@@ -241,7 +239,6 @@ impl Checkpoint {
         )
     }
 
-    #[doc(hidden)]
     pub fn annotate(&mut self, change: impl FnOnce(&mut Annotations)) {
         let mut annotations = self.annotations();
         change(&mut annotations);
@@ -250,11 +247,10 @@ impl Checkpoint {
     }
 
     /// Checks that `now` is the Materialize environment that the checkpoint records. Checkpoints of
-    /// older releases record no environment, and always pass. Internal to the host.
+    /// older releases record no environment, and always pass.
     ///
     /// # Errors
     /// Returns an error if both environments are known and differ.
-    #[doc(hidden)]
     pub fn check_environment(&self, now: Option<&str>) -> Result<(), CatalogError> {
         match (self.annotations().environment, now) {
             (Some(then), Some(now)) if then != now => Err(CatalogError::OtherEnvironment {
@@ -270,8 +266,7 @@ impl Checkpoint {
     }
 
     /// Records the Materialize environment `now`. An already recorded environment is overwritten
-    /// only if `replaces` is true. Internal to the host.
-    #[doc(hidden)]
+    /// only if `replaces` is true.
     pub fn record_environment(&mut self, now: &str, replaces: bool) {
         self.annotate(|annotations| {
             if replaces || annotations.environment.is_none() {
@@ -331,7 +326,6 @@ impl Checkpoint {
     }
 }
 
-#[doc(hidden)]
 impl Owner {
     /// Returns the owner recorded in an encoded checkpoint, or `None` if it has none. Older
     /// releases drop the owner when they rewrite a checkpoint.
@@ -340,7 +334,6 @@ impl Owner {
     }
 }
 
-#[doc(hidden)]
 impl ValueForm {
     /// Returns the value form (text or typed) that a checkpoint records.
     pub fn of(checkpoint: &Checkpoint) -> Self {

@@ -245,7 +245,6 @@ impl ColumnData {
         }
     }
 
-    #[doc(hidden)]
     pub fn truncate(&mut self, rows: usize) {
         self.values.truncate(rows);
         if let Some(bits) = &mut self.validity {
@@ -395,7 +394,6 @@ impl Chunk {
 
     /// Returns the size of `rows` in bytes, counted as in [`Chunk::byte_len`] but without the
     /// validity bitmaps.
-    #[doc(hidden)]
     pub fn bytes_of(&self, rows: Range<usize>) -> usize {
         let counts = if self.counts.is_empty() { 0 } else { 8 };
         let columns = self.columns.iter().map(|column| match &column.values {
@@ -438,7 +436,6 @@ impl Chunk {
     }
 
     /// Removes the last row.
-    #[doc(hidden)]
     pub fn pop(&mut self) {
         self.truncate(self.rows().saturating_sub(1));
     }

@@ -5,7 +5,6 @@
 //! nothing is [`ErrorClass::Fatal`], which a sink that has already run successfully still retries
 //! unless it is known to be permanent. Pinned by `conformance/fixtures/vectors/error_classes.json`.
 
-#[doc(hidden)]
 pub mod view_error;
 
 use serde::{Deserialize, Serialize};
@@ -67,9 +66,7 @@ const PERMANENT_MESSAGES: [&str; 7] = [
     "role is not allowed to login",
 ];
 
-/// Returns whether an [`ErrorClass::Fatal`] error is known to recur on every retry. Internal to the
-/// host.
-#[doc(hidden)]
+/// Returns whether an [`ErrorClass::Fatal`] error is known to recur on every retry.
 pub fn is_permanent(error: &ServerError) -> bool {
     let code = error.code.as_deref().unwrap_or_default();
     PERMANENT_CODES
@@ -80,8 +77,7 @@ pub fn is_permanent(error: &ServerError) -> bool {
             .any(|prefix| error.message.starts_with(prefix))
 }
 
-/// Returns whether the server reports that a write may have been committed. Internal to the host.
-#[doc(hidden)]
+/// Returns whether the server reports that a write may have been committed.
 pub fn is_indeterminate(error: &ServerError) -> bool {
     matches!(error.code.as_deref(), Some("08007" | "40003"))
         || error.message.contains("outcome is indeterminate")

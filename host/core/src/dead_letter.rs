@@ -13,7 +13,6 @@ use crate::chunk::{Chunk, Value};
 use crate::types::{Column, Op, Timestamp, View};
 use crate::{json, keys, text};
 
-#[doc(hidden)]
 pub mod index;
 #[cfg(test)]
 mod tests;
@@ -21,13 +20,10 @@ mod tests;
 /// The format that this version writes, and the newest that it reads.
 pub const FORMAT: u32 = 2;
 
-/// The suffix of a dead letter's message if its row was rejected during a resync. Internal to the
-/// host.
-#[doc(hidden)]
+/// The suffix of a dead letter's message if its row was rejected during a resync.
 pub const IN_RESYNC: &str = " (in a resync)";
 
-/// The dead-letter category for a key that several rows share. Internal to the host.
-#[doc(hidden)]
+/// The dead-letter category for a key that several rows share.
 pub const KEY_VIOLATION: &str = "key-violation";
 
 /// The message of a key violation that holds a row which was withheld from an event sink.
@@ -151,7 +147,6 @@ pub struct Entry {
 /// The optional fields of a dead letter's JSON line. They describe the columns and the key of the
 /// row's view.
 #[derive(Default, Deserialize)]
-#[doc(hidden)]
 pub struct Shape {
     pub columns: Option<Vec<Column>>,
     pub key_columns: Option<Vec<String>>,
@@ -169,13 +164,11 @@ impl Entry {
         self.category == KEY_VIOLATION && !self.is_withheld()
     }
 
-    #[doc(hidden)]
     pub fn shape(&self) -> Shape {
         serde_json::from_str(&self.line).unwrap_or_default()
     }
 
-    /// Whether this dead letter has the given change of its key, at any timestamp. Internal to the host.
-    #[doc(hidden)]
+    /// Whether this dead letter has the given change of its key, at any timestamp.
     pub fn has_row(&self, view: &View, chunk: &Chunk, row: usize) -> bool {
         match chunk.op(row) {
             Op::Delete => self.change.op == "delete",
@@ -196,8 +189,7 @@ impl Entry {
     }
 
     /// Returns the values of the key columns, or `None` if the view has no key or the entry
-    /// predates `key_columns`. Internal to the host.
-    #[doc(hidden)]
+    /// predates `key_columns`.
     pub fn row_key(&self) -> Option<BTreeMap<String, Option<String>>> {
         let key_columns = self.shape().key_columns?;
         let mut key = self.text.clone()?;
@@ -259,8 +251,7 @@ pub enum ReadError {
 }
 
 impl ReadError {
-    /// Returns the error message with its remedy. Internal to the host.
-    #[doc(hidden)]
+    /// Returns the error message with its remedy.
     pub fn message(&self) -> Message {
         match self {
             Self::Damaged { line } => {
@@ -374,8 +365,7 @@ pub enum SelectionError {
 }
 
 impl SelectionError {
-    /// Returns the error message with its remedy. Internal to the host.
-    #[doc(hidden)]
+    /// Returns the error message with its remedy.
     pub fn message(&self) -> Message {
         match self {
             Self::Empty => Message::new("an id is empty")

@@ -1,4 +1,4 @@
-//! The columns that a sink declares with `mz:columns`. Internal to the host; not a stable API.
+//! The columns that a sink declares with `mz:columns`.
 //!
 //! | value of the keyword | meaning |
 //! | --- | --- |

@@ -167,8 +167,6 @@ impl Decoder {
 
     /// Sets the timestamp to assign to the rows of a constant plain view. The server sends such
     /// rows at the maximum timestamp, regardless of AS OF (recording `constant_plain_view`).
-    /// Internal to the host.
-    #[doc(hidden)]
     pub fn set_constant_time(&mut self, time: Timestamp) {
         self.constant_time = time;
     }

@@ -1,5 +1,5 @@
 //! The rules by which rows reach a sink, whether they come from a batch, a snapshot, a resync, a
-//! replay or a repair. Internal to the host; not a stable API.
+//! replay or a repair.
 //!
 //! | question | answer |
 //! | --- | --- |

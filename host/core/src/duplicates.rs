@@ -1,6 +1,5 @@
 //! Types for reporting duplicated keys to the ledger and the dead-letter store. The reports come
-//! from the key watch, a second subscription that detects such keys. Internal to the host; not a
-//! stable API.
+//! from the key watch, a second subscription that detects such keys.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -46,8 +46,7 @@ pub struct SchemaPolicy {
     pub sink_follows: bool,
     /// The sink's settings that affect stored rows.
     pub settings: StoredSettings,
-    /// The operator's `target.other_rows` setting. Internal to the host.
-    #[doc(hidden)]
+    /// The operator's `target.other_rows` setting.
     pub other_rows: Option<OtherRows>,
     /// Whether the setting that the sink names in `mz:embeddings` has an entry.
     pub(crate) computes_embeddings: bool,
@@ -57,8 +56,7 @@ pub struct SchemaPolicy {
     pub(crate) value_form: ValueForm,
     /// The types that the sink stores identically whether it receives text or typed values.
     pub(crate) native_types: Vec<String>,
-    /// The columns that the sink reads, if it declares them. Internal to the host.
-    #[doc(hidden)]
+    /// The columns that the sink reads, if it declares them.
     pub columns: Option<Arc<Declaration>>,
 }
 
@@ -99,8 +97,7 @@ impl SchemaPolicy {
     }
 
     /// Selects whether the sink receives text or typed values. Call this only once. Checkpoints
-    /// record the choice, so switching needs a snapshot. Internal to the host.
-    #[doc(hidden)]
+    /// record the choice, so switching needs a snapshot.
     pub fn set_value_form(&mut self, form: ValueForm) {
         self.value_form = form;
         if form.is_typed() {
@@ -108,15 +105,13 @@ impl SchemaPolicy {
         }
     }
 
-    /// Returns whether the sink receives text or typed values. Internal to the host.
-    #[doc(hidden)]
+    /// Returns whether the sink receives text or typed values.
     pub fn value_form(&self) -> ValueForm {
         self.value_form
     }
 
     /// Returns a warning that names the columns that are delivered as text although the operator
-    /// may expect typed values. Internal to the host.
-    #[doc(hidden)]
+    /// may expect typed values.
     pub fn text_form_warning(&self, object: &Object) -> Option<String> {
         let remedy = match self.value_form {
             ValueForm::Text | ValueForm::Typed => return None,
@@ -144,8 +139,6 @@ impl SchemaPolicy {
     }
 
     /// Returns whether the target is shared with other writers, whose rows must not be deleted.
-    /// Internal to the host.
-    #[doc(hidden)]
     pub fn shares_target(&self) -> bool {
         self.other_rows == Some(OtherRows::Keep)
     }
@@ -162,8 +155,6 @@ impl SchemaPolicy {
     }
 
     /// Returns a digest that identifies the target of a leased sink, or `None` for any other sink.
-    /// Internal to the host.
-    #[doc(hidden)]
     pub fn leased_target(&self) -> Option<&str> {
         self.settings.target.as_deref()
     }
@@ -180,7 +171,6 @@ impl SchemaPolicy {
     }
 
     /// Returns the views of `stored` that are not among the configured `names`.
-    #[doc(hidden)]
     pub fn removed<'a>(
         &self,
         stored: &'a Checkpoint,

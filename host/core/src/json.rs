@@ -31,8 +31,7 @@ pub fn write_rows(
     RowWriter::new(view, false).write_rows(chunk, first_row, range, out);
 }
 
-/// Writes the rows of one view as JSON. Internal to the host.
-#[doc(hidden)]
+/// Writes the rows of one view as JSON.
 #[derive(Clone, Debug)]
 pub struct RowWriter {
     view: View,

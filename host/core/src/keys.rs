@@ -70,7 +70,6 @@ pub fn key_text(view: &View, chunk: &Chunk, row: usize) -> String {
 }
 
 /// Returns the values of the key columns in Materialize's text format.
-#[doc(hidden)]
 pub fn key(view: &View, chunk: &Chunk, row: usize) -> Vec<Option<String>> {
     let text_of = |column: &usize| match chunk.columns[*column].get(row) {
         Value::Null => None,

@@ -1,5 +1,5 @@
 //! The ledger records the rows that a sink has delivered, so that a gap in the history can be
-//! closed by sending only the difference. Internal to the host; not a stable API.
+//! closed by sending only the difference.
 //!
 //! ```text
 //!   batch ──sort──> run (unconfirmed) ──sink commits──> run (confirmed) ──merge──> fewer runs

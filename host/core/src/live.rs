@@ -166,8 +166,7 @@ impl Live {
         self.scan().statements()
     }
 
-    /// Returns the subscription as one piece. Internal.
-    #[doc(hidden)]
+    /// Returns the subscription as one piece.
     pub fn scan(&self) -> Scan {
         let config = self.config.clone();
         let relation = Relation::live(config.of, config.key, config.with_snapshot);
@@ -189,8 +188,7 @@ impl Live {
         Ok(Next::Fetch { sql, silence })
     }
 
-    /// Closes all timestamps at the end of the stream. Fails as [`Self::next`] does. Internal.
-    #[doc(hidden)]
+    /// Closes all timestamps at the end of the stream. Fails as [`Self::next`] does.
     pub fn finish(&mut self) -> Result<(), LiveError> {
         if let Some(stream) = &mut self.stream {
             stream.held.finish()?;

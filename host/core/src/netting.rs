@@ -69,14 +69,13 @@ const ENTRY_BYTES: usize = 96;
 
 /// Finds the last change of each key in `segments`, which belong to one view and need not fit into
 /// memory. Rows are not reordered. The result says for each segment which of its rows are such a
-/// last change. Internal to the host.
+/// last change.
 ///
 /// The function indexes about `memory` bytes of keys per pass, and loads every segment once per
 /// pass.
 ///
 /// # Errors
 /// Returns any error from `load`.
-#[doc(hidden)]
 pub fn last_changes<E>(
     segments: &[&Segment],
     key: &[usize],

@@ -1,5 +1,5 @@
 //! Identifies the sink that owns a checkpoint and the state stored with it, such as the ledger and
-//! dead letters. Internal to the host; not a stable API.
+//! dead letters.
 
 use std::fmt;
 

@@ -1,5 +1,4 @@
-//! Pairs the retraction and the addition of a key at one timestamp into an update. Internal to the
-//! host; not a stable API.
+//! Pairs the retraction and the addition of a key at one timestamp into an update.
 //!
 //! ```text
 //!   diff envelope                 what the sink gets

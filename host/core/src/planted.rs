@@ -58,8 +58,7 @@ pub enum Planted {
     SnapshotsApart,
 }
 
-/// A deliberate ledger bug that the simulator must detect. Internal to the host; not a stable API.
-#[doc(hidden)]
+/// A deliberate ledger bug that the simulator must detect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum LedgerBug {
@@ -80,7 +79,6 @@ pub enum LedgerBug {
 }
 
 /// Returns whether the simulator has planted this bug on this thread.
-#[doc(hidden)]
 #[inline]
 pub fn has_ledger_bug(bug: LedgerBug) -> bool {
     #[cfg(feature = "planted-bugs")]
@@ -102,7 +100,6 @@ mod switch {
     }
 
     /// Enables a ledger bug on the current thread. `None` disables it.
-    #[doc(hidden)]
     pub fn plant_in_ledger(bug: Option<LedgerBug>) {
         LEDGER.set(bug);
     }

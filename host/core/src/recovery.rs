@@ -1,5 +1,4 @@
-//! Decides whether a view resumes, resyncs, takes a snapshot, skips ahead or stops. Internal to the
-//! host; not a stable API.
+//! Decides whether a view resumes, resyncs, takes a snapshot, skips ahead or stops.
 //!
 //! ```text
 //!   Settings, Keywords ──resolve──> SinkSpec ──┐

@@ -1,5 +1,4 @@
-//! The marks that a lease holder appends to the first word of its checkpoint's nonce. Internal to the
-//! host; not a stable API.
+//! The marks that a lease holder appends to the first word of its checkpoint's nonce.
 //!
 //! To other writers, including older versions of the host, a marked checkpoint is just another one.
 //! Every write has a new nonce, so a later checkpoint never inherits a mark.

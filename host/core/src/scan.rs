@@ -118,8 +118,7 @@ impl Scan {
     }
 
     /// Like [`Self::slice_snapshot`], but slices by ranges, so that the server scans only part of
-    /// the object for each slice. Internal.
-    #[doc(hidden)]
+    /// the object for each slice.
     pub fn slice_snapshot_by(&mut self, ranges: Ranges) {
         if let Start::SnapshotAt(as_of) = self.start {
             self.window = Some(as_of.saturating_add(1));
@@ -128,8 +127,7 @@ impl Scan {
         }
     }
 
-    /// Returns whether the current SUBSCRIBE has yet to deliver its part of the snapshot. Internal.
-    #[doc(hidden)]
+    /// Returns whether the current SUBSCRIBE has yet to deliver its part of the snapshot.
     pub fn is_at_snapshot(&self) -> bool {
         self.start.is_snapshot()
     }
@@ -202,8 +200,7 @@ impl Scan {
     }
 
     /// Returns the timestamp to assign to the rows of a non-materialized view of constants, which
-    /// the server sends with the maximum timestamp. Internal.
-    #[doc(hidden)]
+    /// the server sends with the maximum timestamp.
     pub fn constant_time(&self) -> Timestamp {
         self.start.as_of().unwrap_or(CLOSED - 1)
     }

@@ -40,8 +40,7 @@ impl ServerError {
     }
 
     /// Converts the error to a [`Message`] that starts with `prefix` and has the host's advice as
-    /// its remedy. Internal to the host.
-    #[doc(hidden)]
+    /// its remedy.
     #[allow(
         clippy::disallowed_methods,
         reason = "`ServerError` is a released type"

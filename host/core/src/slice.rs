@@ -3,7 +3,6 @@
 //! A slice is a conjunction of up to three predicates: a hash, the buckets that a resync has to
 //! read, and a range of the first column.
 
-#[doc(hidden)]
 pub mod ranges;
 
 use crate::catalog::{CatalogError, Object, Table};
@@ -63,7 +62,6 @@ pub struct Relation {
     /// from the bucket.
     has_buckets: bool,
     /// An SQL predicate that applies to every slice.
-    #[doc(hidden)]
     pub filter: Option<String>,
     /// The column by which the object can be divided into ranges, if it has a suitable column.
     range_column: Option<RangeColumn>,

@@ -1,5 +1,4 @@
-//! Values that releases of Materialize print in different ways. Internal to the host; not a stable
-//! API.
+//! Values that releases of Materialize print in different ways.
 //!
 //! | release | value | before | since |
 //! | --- | --- | --- | --- |

@@ -332,8 +332,7 @@ pub fn hold<'a>(
 
 /// Like [`hold`], but needs no dataflow, which suits holds that are renewed often. The query reads
 /// one row of one stored object. The optimizer removes the other objects, but their schemas are
-/// still held (see the recording `cheap_hold`). Internal.
-#[doc(hidden)]
+/// still held (see the recording `cheap_hold`).
 pub fn cheap_hold(targets: &[&HoldTarget], isolation: Isolation) -> [String; 2] {
     let name = |target: &HoldTarget| identifiers(&target.full_name, ".");
     let mut others = targets.to_vec();
@@ -358,8 +357,7 @@ pub fn cheap_hold(targets: &[&HoldTarget], isolation: Isolation) -> [String; 2] 
 
 /// Returns the statements that keep `targets` readable for a snapshot. Normally uses [`hold`],
 /// which waits for every object. Uses [`cheap_hold`] if a target is a non-materialized view or a
-/// query, to avoid computing it. Internal.
-#[doc(hidden)]
+/// query, to avoid computing it.
 pub fn snapshot_hold(targets: &[HoldTarget], isolation: Isolation) -> [String; 2] {
     if targets.iter().any(|target| is_computed(&target.shard)) {
         cheap_hold(&targets.iter().collect::<Vec<_>>(), isolation)
@@ -411,7 +409,6 @@ pub fn names<'a>(ids: impl IntoIterator<Item = &'a str>) -> String {
 /// Returns the statements that subscribe to the catalog ids of the objects in `names` (see the
 /// recording `watch_names`). The subscription also lists the columns of `tables`, which are given
 /// by catalog id. Each column is one row, with an empty database and schema name.
-#[doc(hidden)]
 pub fn subscribe_names<'a>(
     names: impl IntoIterator<Item = &'a [String; 3]>,
     tables: impl IntoIterator<Item = &'a str>,

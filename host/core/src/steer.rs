@@ -52,19 +52,16 @@ pub enum SteerError {
     #[error(transparent)]
     Refused(#[from] CatalogError),
     /// The input of an import is not a checkpoint.
-    #[doc(hidden)]
     #[error("{}", self.message())]
     NotExported,
     /// A snapshot was requested for only some views, but all views need one because the sink's
     /// component has changed.
-    #[doc(hidden)]
     #[error("{}", self.message())]
     NeedsAllViews(CatalogError),
 }
 
 impl SteerError {
-    /// Returns the problem and its remedy. Internal.
-    #[doc(hidden)]
+    /// Returns the problem and its remedy.
     pub fn message(&self) -> Message {
         match self {
             Self::NotExported => {
@@ -94,8 +91,7 @@ pub struct Operator {
 
 impl Operator {
     /// Advances the checkpoint to the next epoch and marks it as released by an operator command. A
-    /// running worker continues from a released checkpoint. Internal.
-    #[doc(hidden)]
+    /// running worker continues from a released checkpoint.
     pub fn reclaim(self, checkpoint: Checkpoint) -> Checkpoint {
         let nonce = Checkpoint::nonce_of_command(false, self.command, 1);
         Checkpoint {
@@ -172,11 +168,10 @@ pub fn accept_changes(
 }
 
 /// Like [`accept_changes`] for all views, when the objects are in a different Materialize
-/// environment. Internal.
+/// environment.
 ///
 /// # Errors
 /// Fails like [`accept_changes`], except that it succeeds if nothing is committed.
-#[doc(hidden)]
 pub fn accept_environment(
     found: &Checkpoint,
     configured: &[ViewIdentity],
@@ -188,8 +183,7 @@ pub fn accept_environment(
     }
 }
 
-/// The contents of the target into which a checkpoint is imported. Internal.
-#[doc(hidden)]
+/// The contents of the target into which a checkpoint is imported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TargetContents {
     /// The target receives events, so it has no rows that a snapshot could rewrite.
@@ -226,11 +220,10 @@ pub fn import(
 }
 
 /// Like [`import`], but `contents` can also declare that the rows were copied into a target that
-/// has no checkpoint. Internal.
+/// has no checkpoint.
 ///
 /// # Errors
 /// Fails in the same cases as [`import`].
-#[doc(hidden)]
 pub fn import_into(
     stored: Option<&str>,
     given: &str,

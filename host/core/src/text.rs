@@ -188,7 +188,6 @@ pub fn write(value: Value<'_>, ty: &ColumnType, out: &mut Vec<u8>) {
 }
 
 /// Returns a value in Materialize's text form, as a new string.
-#[doc(hidden)]
 pub fn to_string(value: Value<'_>, ty: &ColumnType) -> String {
     let mut text = Vec::new();
     write(value, ty, &mut text);
@@ -197,7 +196,6 @@ pub fn to_string(value: Value<'_>, ty: &ColumnType) -> String {
 
 /// Parses a time or timestamp, applies `map` to its microseconds, and formats the result. Returns
 /// `None` for other types and for invalid text.
-#[doc(hidden)]
 pub fn map_time(text: &str, ty: &ColumnType, map: fn(i64) -> i64) -> Option<String> {
     let micros = match ty {
         ColumnType::Time => mz_sink_text::parse_time(text.as_bytes()),

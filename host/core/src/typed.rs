@@ -1,5 +1,4 @@
-//! Typed values: nested JSON that a sink can receive instead of Materialize's text form. Internal
-//! to the host; not a stable API.
+//! Typed values: nested JSON that a sink can receive instead of Materialize's text form.
 //!
 //! Rows stay in text form throughout the host, so keys, ledgers, spill files and dead letters do
 //! not depend on the [`ValueForm`]. Only [`RowWriter`](crate::json::RowWriter) converts them, when
@@ -90,8 +89,7 @@ pub(crate) static SCALARS: [(ColumnType, Type, &str); 20] = [
 ];
 
 impl ColumnType {
-    /// Returns the type's SQL name, without a modifier such as a scale. Internal.
-    #[doc(hidden)]
+    /// Returns the type's SQL name, without a modifier such as a scale.
     pub fn sql_name(&self) -> &str {
         if let Self::Other(name) = self {
             return name;
@@ -102,8 +100,7 @@ impl ColumnType {
         found.map_or("text", |(_, _, name)| *name)
     }
 
-    /// Returns the parsed type, including its element types as far as they are known. Internal.
-    #[doc(hidden)]
+    /// Returns the parsed type, including its element types as far as they are known.
     pub fn value_type(&self) -> Type {
         Type::parse(self.sql_name())
     }

@@ -123,8 +123,7 @@ impl DevSession {
         &self.deployment.config
     }
 
-    /// Example statements for the tables that the session has created, if any. Internal.
-    #[doc(hidden)]
+    /// Example statements for the tables that the session has created, if any.
     pub fn example_statements(&self) -> Option<&str> {
         (!self.tables.is_empty()).then_some(&self.tables)
     }
@@ -186,8 +185,7 @@ impl DevSession {
         Ok(lines)
     }
 
-    /// Whether the session sends events to a real server, where they cannot be taken back. Internal.
-    #[doc(hidden)]
+    /// Whether the session sends events to a real server, where they cannot be taken back.
     pub fn sends_real_events(&self) -> bool {
         isolation::has_real_target(self.config())
             && self.deployment.inspection.guarantee == Guarantee::AtLeastOnce
@@ -284,8 +282,7 @@ impl DevSession {
         self.try_settle().await;
     }
 
-    /// Like [`Self::settle`], but returns false if it gives up. Internal.
-    #[doc(hidden)]
+    /// Like [`Self::settle`], but returns false if it gives up.
     pub async fn try_settle(&self) -> bool {
         let Some(WorkerTask { task, progress, .. }) = &self.running else {
             return true;

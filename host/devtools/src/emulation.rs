@@ -32,8 +32,7 @@ impl Emulation {
         Self::new(read(file)?, file, target)
     }
 
-    /// Like [`Self::read`], with the changes of `--set`. Internal.
-    #[doc(hidden)]
+    /// Like [`Self::read`], with the changes of `--set`.
     pub fn read_with(
         file: &Path,
         target: Option<Emulator>,
@@ -170,8 +169,7 @@ impl Server {
         })
     }
 
-    /// Starts an emulator on this address. Internal.
-    #[doc(hidden)]
+    /// Starts an emulator on this address.
     pub async fn start_at(emulator: Emulator, address: SocketAddr) -> std::io::Result<Self> {
         Ok(match emulator {
             Emulator::Kv => {

@@ -16,10 +16,8 @@ mod watch;
 
 pub use dev::DevSession;
 pub use emulation::Emulation;
-#[doc(hidden)]
 pub use emulation::Server as EmulatedServer;
 pub use record::{RecordOptions, record};
-#[doc(hidden)]
 pub use simulators::materialize::take_statement;
 pub use target::SinkUnderTest;
 pub use watch::watch;

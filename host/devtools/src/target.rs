@@ -68,8 +68,7 @@ impl SinkUnderTest {
         Self::of(place, Emulation::read(file, target)?).await
     }
 
-    /// Like [`Self::prepare`], with a configuration that was read already. Internal.
-    #[doc(hidden)]
+    /// Like [`Self::prepare`], with a configuration that was read already.
     pub async fn of(place: &ComponentPlace, emulation: Emulation) -> Result<Self, Failure> {
         let config = emulation.config()?;
         let engine = load::development_engine(&config)?;

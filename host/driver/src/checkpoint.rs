@@ -47,8 +47,7 @@ pub struct Checkpointed<S, C> {
     pub sink: S,
     keeper: Keeper<C>,
     claim: Claim,
-    /// The state in [`Sink::hooks`]. Internal.
-    #[doc(hidden)]
+    /// The state in [`Sink::hooks`].
     pub state: Option<Arc<dyn SinkState>>,
 }
 
@@ -94,23 +93,20 @@ impl<S, C> Checkpointed<S, C> {
     }
 
     /// Sets the time after which a long write or wait renews the claim. A standby must wait for at
-    /// least three times as long. Internal.
-    #[doc(hidden)]
+    /// least three times as long.
     pub fn renew_every(mut self, interval: Duration) -> Self {
         self.claim.set_renewal_interval(interval);
         self
     }
 
-    /// Replaces the terms of the lease. Internal.
-    #[doc(hidden)]
+    /// Replaces the terms of the lease.
     pub fn with_terms(mut self, terms: LeaseTerms) -> Self {
         self.claim.terms = terms;
         self
     }
 
     /// Whether the checkpoint is in the host's store. For an optional store, this becomes false
-    /// once the sink has returned a checkpoint of its own. Internal.
-    #[doc(hidden)]
+    /// once the sink has returned a checkpoint of its own.
     pub fn uses_store(&self) -> bool {
         matches!(self.keeper, Keeper::Host(_) | Keeper::HostIfNeeded(_))
     }

@@ -26,16 +26,14 @@ pub enum CommandFailure {
     Session(#[from] SessionError),
     /// A worker or another command changed the checkpoint first. Nothing was written.
     Overtaken,
-    /// Like [`Self::Overtaken`], after some of the rows were delivered. Internal.
-    #[doc(hidden)]
+    /// Like [`Self::Overtaken`], after some of the rows were delivered.
     Interrupted,
     /// The write may or may not have been committed.
     Unknown(SessionError),
 }
 
 impl CommandFailure {
-    /// Returns the error message with its remedy. Internal.
-    #[doc(hidden)]
+    /// Returns the error message with its remedy.
     pub fn message(&self) -> Message {
         match self {
             Self::Session(error) => error.message(),

@@ -21,8 +21,7 @@ use crate::source::{BlockEnd, RowBlock, Source};
 pub use plan::{PresentRead, plan_ranges};
 pub(crate) use plan::{ReadPlan, estimate, hold_present};
 
-/// Receives the rows of a subscription. Internal.
-#[doc(hidden)]
+/// Receives the rows of a subscription.
 pub trait Consumer {
     /// Why the read ends early.
     type Error: From<SessionError>;

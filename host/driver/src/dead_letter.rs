@@ -25,7 +25,6 @@ use mz_sink_message::Message;
 
 use appender::Appender;
 pub use file::{LetterFile, LetterFileError};
-#[doc(hidden)]
 pub use summary::RejectionLog;
 pub(crate) use withheld::WithheldRows;
 
@@ -42,16 +41,14 @@ pub trait DeadLetters: Send + Sync {
     fn keep(&self, refused: &Refused<'_>) -> io::Result<u64>;
 
     /// Like [`Self::keep`] for a list of key violations, which are the duplicated keys or the
-    /// withheld rows of one view. Internal.
-    #[doc(hidden)]
+    /// withheld rows of one view.
     fn keep_violations(&self, violations: &[Refused<'_>]) -> io::Result<()> {
         violations
             .iter()
             .try_for_each(|refused| self.keep(refused).map(drop))
     }
 
-    /// Durably removes the dead letters of duplicated keys that have become unique again. Internal.
-    #[doc(hidden)]
+    /// Durably removes the dead letters of duplicated keys that have become unique again.
     fn clear_violations(&self, resolved: &ResolvedViolations) -> io::Result<()> {
         let _ = resolved;
         Ok(())
@@ -75,13 +72,11 @@ pub trait DeadLetters: Send + Sync {
         Ok(())
     }
 
-    /// Logs a summary of the rejected rows that had no log line of their own. Internal.
-    #[doc(hidden)]
+    /// Logs a summary of the rejected rows that had no log line of their own.
     fn summarize(&self) {}
 }
 
-/// Knows which dead letters are *open*, because no later change has delivered their key. Internal.
-#[doc(hidden)]
+/// Knows which dead letters are *open*, because no later change has delivered their key.
 pub trait OpenLetters: Send + Sync {
     /// Removes the `letters` that are not open. May block.
     fn retain_open(&self, letters: &mut Vec<Entry>);

@@ -154,8 +154,6 @@ pub async fn prove_keys(
 }
 
 /// Connects, looks up the objects in `names`, and returns them with the views that the sink gets.
-/// Internal.
-#[doc(hidden)]
 pub async fn views(
     source: &mut impl Source,
     names: &[ObjectName],

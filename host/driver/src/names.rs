@@ -35,7 +35,7 @@ const MAX_BACKOFF: Duration = Duration::from_secs(3);
 const GRACE: Duration = Duration::from_secs(5);
 
 /// A handle to the task that watches the catalog for swapped objects. Dropping the last handle
-/// closes the connection. Internal; not a stable API.
+/// closes the connection.
 #[derive(Clone)]
 pub struct NameWatch {
     requests: mpsc::UnboundedSender<Watcher>,

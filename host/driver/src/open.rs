@@ -185,11 +185,10 @@ pub(crate) async fn inspect_any_environment(
 }
 
 /// Opens a sink with the configured `views` of `objects`, and returns the stored checkpoint. If the
-/// sink keeps an [`EarlierKey`], `views` has that key afterwards. Internal.
+/// sink keeps an [`EarlierKey`], `views` has that key afterwards.
 ///
 /// # Errors
 /// Returns the sink's error.
-#[doc(hidden)]
 pub async fn open_keeping_keys(
     sink: &mut impl Sink,
     objects: &[ResolvedObject],

@@ -52,8 +52,7 @@ pub enum ReplayFailure {
 }
 
 impl ReplayFailure {
-    /// Returns the error message with its remedy. Internal.
-    #[doc(hidden)]
+    /// Returns the error message with its remedy.
     pub fn message(&self) -> Message {
         match self {
             Self::Session(error) => error.message(),
@@ -64,12 +63,10 @@ impl ReplayFailure {
 }
 
 /// A future that pauses the worker's writes, and resolves to its epoch. Nothing is written if another
-/// writer has claimed the sink since. Resolving to `None` cancels the repair. Internal.
-#[doc(hidden)]
+/// writer has claimed the sink since. Resolving to `None` cancels the repair.
 pub type PauseWorker<'a> = Pin<Box<dyn Future<Output = Option<u64>> + Send + 'a>>;
 
-/// The optional services of a repair or a replay. Internal.
-#[doc(hidden)]
+/// The optional services of a repair or a replay.
 pub struct RepairHooks<'a, C> {
     /// Stores rejected rows before the commit.
     pub dead_letters: Option<Arc<dyn DeadLetters>>,
@@ -125,11 +122,10 @@ pub async fn replay(
 }
 
 /// Like [`replay`], with options, for both `dlq replay` and a repair. It can read the target back,
-/// which is needed to correct row counts under the diff envelope. Internal.
+/// which is needed to correct row counts under the diff envelope.
 ///
 /// # Errors
 /// Returns the same errors as [`replay`].
-#[doc(hidden)]
 pub async fn rewrite<C: Source, S: ReadBack>(
     source: &mut C,
     sink: &mut S,

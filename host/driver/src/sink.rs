@@ -14,8 +14,7 @@ use crate::state::SinkState;
 /// Reads the current [`Traffic`] of a sink.
 pub type Meter = Arc<dyn Fn() -> Traffic + Send + Sync>;
 
-/// A sink's checkpoint mode, request counters, request gate and stored state. Internal.
-#[doc(hidden)]
+/// A sink's checkpoint mode, request counters, request gate and stored state.
 #[derive(Clone, Default)]
 pub struct Hooks {
     /// The mode in which the host stores the sink's checkpoint, unless the sink does that itself.
@@ -61,22 +60,19 @@ pub trait Sink: Send + 'static {
         next: String,
     ) -> impl Future<Output = Result<(), SinkError>> + Send;
 
-    /// Returns this sink's [`Hooks`]. Internal.
-    #[doc(hidden)]
+    /// Returns this sink's [`Hooks`].
     fn hooks(&self) -> Hooks {
         Hooks::default()
     }
 
     /// Renews the claim with the checkpoint `held` between two calls, and resolves if another writer
-    /// is found to have replaced it. Can be cancelled at any time. Internal.
-    #[doc(hidden)]
+    /// is found to have replaced it. Can be cancelled at any time.
     fn keep_claim(&mut self, held: &str) -> impl Future<Output = ()> + Send {
         let _ = held;
         std::future::pending()
     }
 
-    /// Reports whether the target already has rows for `view`. Internal.
-    #[doc(hidden)]
+    /// Reports whether the target already has rows for `view`.
     fn occupancy(
         &mut self,
         view: u32,

@@ -52,8 +52,7 @@ pub trait Source: Send + 'static {
     fn run(&mut self, sql: &str) -> impl Future<Output = Result<Table, ServerError>> + Send;
 
     /// Like [`Self::run`], with a hint that the statements in `next` will follow. The source may
-    /// pipeline them, so they must be harmless if `sql` fails. Internal.
-    #[doc(hidden)]
+    /// pipeline them, so they must be harmless if `sql` fails.
     fn run_pipelined(
         &mut self,
         sql: &str,
@@ -78,27 +77,22 @@ pub trait Source: Send + 'static {
         false
     }
 
-    /// The version of the server, while there is a connection. Internal.
-    #[doc(hidden)]
+    /// The version of the server, while there is a connection.
     fn server_version(&self) -> Option<&str> {
         None
     }
 
     /// Returns the memory budget for the reads that an operator's commands make on this server.
-    /// Internal.
-    #[doc(hidden)]
     fn memory_budget(&self) -> Option<MemoryBudget> {
         None
     }
 
-    /// The patterns of the objects that a tenant's commands may query. Internal.
-    #[doc(hidden)]
+    /// The patterns of the objects that a tenant's commands may query.
     fn allowed_objects(&self) -> Option<&[String]> {
         None
     }
 
-    /// The objects of the views, if the process has looked them up already. Internal.
-    #[doc(hidden)]
+    /// The objects of the views, if the process has looked them up already.
     fn known_objects(&self) -> &[ResolvedObject] {
         &[]
     }

@@ -41,7 +41,6 @@ pub trait SpillStore: Send + Sync {
     fn forget(&self, ids: &[SegmentId]);
 
     /// Whether space that is shared with other sinks is running out. Must not block.
-    #[doc(hidden)]
     fn is_scarce(&self) -> bool {
         false
     }
@@ -90,7 +89,6 @@ impl SpillFiles {
     }
 
     /// Counts this store's files against `total` instead of the process-wide spill limit.
-    #[doc(hidden)]
     #[must_use]
     pub fn within(self, total: &'static SpillTotal) -> Self {
         Self { total, ..self }

@@ -6,14 +6,12 @@ use std::io;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 /// Counts the bytes of temporary files against a limit.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct SpillTotal {
     limit: AtomicU64,
     used: AtomicU64,
 }
 
-#[doc(hidden)]
 impl SpillTotal {
     /// Creates a counter with a limit of `limit` bytes.
     pub const fn new(limit: u64) -> Self {

@@ -1,5 +1,4 @@
-//! The driver's interface to the state that the host stores for a sink. Internal to the host; not a
-//! stable API.
+//! The driver's interface to the state that the host stores for a sink.
 
 use std::pin::Pin;
 

@@ -53,8 +53,7 @@ pub enum SteerFailure {
 }
 
 impl SteerFailure {
-    /// Returns the error message with its remedy. Internal.
-    #[doc(hidden)]
+    /// Returns the error message with its remedy.
     pub fn message(&self) -> Message {
         match self {
             Self::Session(error) => error.message(),

@@ -4,7 +4,6 @@
 //! that result and from the facts that outlive the worker. This crate must not use I/O, a clock or
 //! randomness.
 
-#[doc(hidden)]
 pub mod verdict;
 
 use std::time::Duration;
@@ -49,7 +48,6 @@ pub enum Activity {
     /// Its stream has ended, and everything is committed.
     Finished,
     /// It waits until other sinks have finished their reads from Materialize.
-    #[doc(hidden)]
     Queued,
 }
 
@@ -143,8 +141,7 @@ impl StuckReason {
         Self::Crowded,
     ];
 
-    /// The description of the problem. Internal.
-    #[doc(hidden)]
+    /// The description of the problem.
     pub fn problem(self) -> &'static str {
         match self {
             Self::Failed => "it has failed and needs an operator",
@@ -158,8 +155,7 @@ impl StuckReason {
         }
     }
 
-    /// The remedy. Internal.
-    #[doc(hidden)]
+    /// The remedy.
     pub fn remedy(self) -> &'static str {
         match self {
             Self::Failed => "fix the cause of the error, and restart the sink",

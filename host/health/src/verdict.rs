@@ -1,5 +1,5 @@
 //! The one verdict on a sink's health, which every command, the page, the metrics and a `Sink`
-//! resource show. Internal to the host; not a stable API.
+//! resource show.
 //!
 //! ```text
 //!  the sink's process ─┐

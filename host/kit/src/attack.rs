@@ -70,8 +70,7 @@ pub struct Progress {
 }
 
 impl Progress {
-    /// The scenarios that do not apply to the sink, each with the reason. Internal.
-    #[doc(hidden)]
+    /// The scenarios that do not apply to the sink, each with the reason.
     pub fn skipped(&self) -> Vec<(String, String)> {
         let skipped = self.skipped.lock();
         skipped.unwrap_or_else(PoisonError::into_inner).clone()

@@ -60,8 +60,7 @@ pub struct Test {
 pub(crate) const ENDED_THERE: &str = "ended there";
 
 impl Test {
-    /// Whether a run has ended without a finding before its scenario did. Internal.
-    #[doc(hidden)]
+    /// Whether a run has ended without a finding before its scenario did.
     #[must_use]
     pub fn has_ended_early(&self) -> bool {
         self.finding.is_none() && self.notes.iter().any(|note| note.ends_with(ENDED_THERE))

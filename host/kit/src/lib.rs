@@ -41,7 +41,6 @@ mod watched;
 mod words;
 
 pub use attack::{Options, Progress, attack};
-#[doc(hidden)]
 pub use declared::{DeclaredTable, ordinary_value};
 pub use error::Unusable;
 pub use fault::{Fault, Point};

@@ -25,7 +25,6 @@ pub struct Facts {
 }
 
 /// Further properties of the sink under test. [`Facts`] is released, and cannot gain a field.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Features {
     /// Whether the sink leaves a record in the target when its row leaves the view.
@@ -54,14 +53,12 @@ pub trait Target: Send + Sync + 'static {
         false
     }
 
-    /// The properties that [`Facts`] lacks. Internal.
-    #[doc(hidden)]
+    /// The properties that [`Facts`] lacks.
     fn features(&self) -> Features {
         Features::default()
     }
 
-    /// Creates the records of another writer. Each view comes with a JSON array of them. Internal.
-    #[doc(hidden)]
+    /// Creates the records of another writer. Each view comes with a JSON array of them.
     fn seed(
         &self,
         _place: &Self::Place,
@@ -75,8 +72,7 @@ pub trait Target: Send + Sync + 'static {
         true
     }
 
-    /// The configured views, if the sink declares its columns. Scenarios then use these. Internal.
-    #[doc(hidden)]
+    /// The configured views, if the sink declares its columns. Scenarios then use these.
     fn declared_tables(&self) -> &[DeclaredTable] {
         &[]
     }

@@ -37,7 +37,6 @@ mod status;
 mod throttle;
 
 pub use controller::DRAIN_WITHIN;
-#[doc(hidden)]
 pub use controller::{DrainOptions, sink_status};
 pub use crd::custom_resource_definitions;
 pub use membership::LEASE_DURATION;

@@ -2,17 +2,12 @@
 //!
 //! Like the protocol, this crate must not contain I/O, async, a clock or randomness.
 
-#[doc(hidden)]
 pub mod excerpt;
-#[doc(hidden)]
 mod message;
-#[doc(hidden)]
 pub mod names;
 pub mod plural;
-#[doc(hidden)]
 pub mod redact;
 
-#[doc(hidden)]
 pub use message::{
     Audience, CLOSE_QUOTE, Form, Layout, Message, PROGRAM, Part, advice_start, assign, command,
     command_with, ends_in_quotation, foreign, own_words_start, quotation, quoted_setting,

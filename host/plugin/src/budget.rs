@@ -57,8 +57,7 @@ impl Budget {
         &self.0.usage
     }
 
-    /// Returns the number of bytes that can still be reserved. Internal.
-    #[doc(hidden)]
+    /// Returns the number of bytes that can still be reserved.
     pub fn available(&self) -> usize {
         self.0.allowed.saturating_sub(self.held())
     }
@@ -126,8 +125,7 @@ impl<T> Held<T> {
         Self { value, permit }
     }
 
-    /// Returns the number of bytes that are reserved for the value. Internal.
-    #[doc(hidden)]
+    /// Returns the number of bytes that are reserved for the value.
     pub fn charged(&self) -> usize {
         self.permit.bytes
     }

@@ -205,8 +205,7 @@ impl SinkComponent {
         self.maintenance.is_some()
     }
 
-    /// Whether the component exports `read-back`. Internal.
-    #[doc(hidden)]
+    /// Whether the component exports `read-back`.
     pub fn has_read_back(&self) -> bool {
         self.read_back.is_some()
     }

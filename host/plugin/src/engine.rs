@@ -104,8 +104,7 @@ impl Engine {
     }
 
     /// Compiles large components several times faster, into slower code. This is for `test` and `dev`,
-    /// which run a component only briefly. Internal.
-    #[doc(hidden)]
+    /// which run a component only briefly.
     #[must_use]
     pub fn with_baseline_compiler(mut self) -> Self {
         // Winch does not support every processor.
@@ -113,8 +112,7 @@ impl Engine {
         self
     }
 
-    /// Lets identical components share their machine code, as they do with a pool. Internal.
-    #[doc(hidden)]
+    /// Lets identical components share their machine code, as they do with a pool.
     #[must_use]
     pub fn with_shared_code(mut self) -> Self {
         self.loaded.get_or_insert_default();

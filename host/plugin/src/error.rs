@@ -80,7 +80,6 @@ pub enum LoadError {
         path: PathBuf,
     },
     /// The component uses a WebAssembly feature that the engine lacks.
-    #[doc(hidden)]
     #[error("{}", self.message())]
     UnsupportedFeature {
         /// The file.
@@ -131,8 +130,7 @@ pub enum LoadError {
 }
 
 impl LoadError {
-    /// What is wrong, and what to do. Internal.
-    #[doc(hidden)]
+    /// What is wrong, and what to do.
     #[allow(clippy::disallowed_methods, reason = "a guest's text")]
     pub fn message(&self) -> Message {
         match self {

@@ -16,7 +16,6 @@ const MAX_FRAMES: usize = 32;
 const MAX_NAME_BYTES: usize = 200;
 
 /// Everything that the host knows about a failed call. It can quote rows, so it has no `Debug`.
-#[doc(hidden)]
 pub struct CallFailure {
     /// The call, such as `write`.
     pub call: &'static str,
@@ -31,7 +30,6 @@ pub struct CallFailure {
 }
 
 /// Keeps the last failure of a sink.
-#[doc(hidden)]
 pub trait FailureRecorder: Send + Sync {
     /// Stores a failure, and returns the command that shows it; `None` if it could not be stored.
     fn failed(&self, failure: CallFailure) -> Option<String>;

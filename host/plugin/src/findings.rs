@@ -33,7 +33,6 @@ const MAX_FINDINGS: usize = 500;
 const MAX_SQL_BYTES: usize = 8 << 10;
 
 /// A problem that a sink has found in its target.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SinkFinding {
     /// Whether the problem stops the sink.
@@ -47,7 +46,6 @@ pub struct SinkFinding {
 }
 
 /// A sink's reason to doubt that its target matches its views.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Suspicion {
     /// Something has happened that one comparison can clear up.
@@ -162,7 +160,6 @@ impl FindingLog {
 }
 
 /// Gives access to the findings of a sink, also after the sink was dropped.
-#[doc(hidden)]
 pub struct SinkFindings(pub(crate) Account);
 
 impl SinkFindings {

@@ -15,7 +15,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 #[derive(Debug, Default)]
 pub(crate) struct Gate(Mutex<Option<Instant>>);
 
-#[doc(hidden)]
 impl Usage {
     /// Pauses the guest and its queued requests from `deadline` on, until this is called again.
     pub fn set_deadline(&self, deadline: Option<Instant>) {

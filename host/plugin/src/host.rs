@@ -16,14 +16,11 @@ use crate::limits::{Exceeded, Limit, Limits};
 
 pub(crate) use account::Account;
 pub use account::Counts;
-#[doc(hidden)]
 pub use copied_passages::quote_responses;
 use handles::Handles;
 pub(crate) use reporter::Report;
 pub use reporter::Reporter;
-#[doc(hidden)]
 pub use requests::{Hazard, OpenRequest, RequestId, ResponseHead};
-#[doc(hidden)]
 pub use responses::{Responses, TargetResponse};
 pub(crate) use wasi_table::SMALL_GROWTH;
 use wasi_table::WasiTable;

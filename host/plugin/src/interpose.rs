@@ -97,8 +97,7 @@ pub trait Interposer: Send + Sync + 'static {
     /// says what to do.
     fn denied(&self, _text: &str) {}
 
-    /// The headers and body of the response that [`FaultAction::Status`] injects. Internal.
-    #[doc(hidden)]
+    /// The headers and body of the response that [`FaultAction::Status`] injects.
     fn response_body(
         &self,
         _number: u64,
@@ -107,18 +106,15 @@ pub trait Interposer: Send + Sync + 'static {
     }
 
     /// Counts an HTTP request against a simulated quota. Returns the `Retry-After` of a 429 if the quota
-    /// is used up. Internal.
-    #[doc(hidden)]
+    /// is used up.
     fn exhausted_quota(&self) -> Option<std::time::Duration> {
         None
     }
 
-    /// Called for each warning of the host about the sink, without a rate limit. Internal.
-    #[doc(hidden)]
+    /// Called for each warning of the host about the sink, without a rate limit.
     fn warned(&self, _hazard: Hazard, _text: &str) {}
 
-    /// Called with the message and traceback of an exception, which may quote rows. Internal.
-    #[doc(hidden)]
+    /// Called with the message and traceback of an exception, which may quote rows.
     fn traceback(&self, _lines: Vec<String>) {}
 }
 

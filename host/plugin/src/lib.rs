@@ -54,12 +54,9 @@ pub use compile::{Compiler, CompilerProcess, compile_for_parent};
 pub use component::{Inspection, SinkComponent};
 pub use engine::{Engine, EngineOptions, TICK};
 pub use error::LoadError;
-#[doc(hidden)]
 pub use failed_call::{CallFailure, FailureRecorder};
-#[doc(hidden)]
 pub use findings::{SinkFinding, SinkFindings, Suspicion};
 pub use host::{Counts, HostState, Reporter, Weigher};
-#[doc(hidden)]
 pub use host::{
     Hazard, OpenRequest, RequestId, ResponseHead, Responses, TargetResponse, quote_responses,
 };

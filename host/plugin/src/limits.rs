@@ -271,26 +271,22 @@ impl Usage {
     }
 
     /// Returns the total length of the pauses after a 429, and of long waits for a rate limit.
-    #[doc(hidden)]
     pub fn throttled_time(&self) -> Duration {
         self.throttling.total()
     }
 
     /// Returns whether the sink is pausing after a 429, or has done so within the last minute.
-    #[doc(hidden)]
     pub fn is_throttled(&self) -> bool {
         self.throttling.is_throttled()
     }
 
     /// Returns the time since the sink last acknowledged a row or finished a write, if it is
     /// throttled.
-    #[doc(hidden)]
     pub fn since_throttled_progress(&self) -> Option<Duration> {
         self.throttling.since_progress()
     }
 
     /// Records that a request starts to wait in the host's queue, which stops the clocks of its call.
-    #[doc(hidden)]
     pub fn record_queue_wait(&self, wait: Duration, is_throttled: bool) {
         self.queued.record_pause(wait);
         if is_throttled {

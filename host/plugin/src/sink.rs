@@ -94,8 +94,7 @@ impl PluginSink {
         }
     }
 
-    /// Sets the recorder that stores the details of failed calls. Internal.
-    #[doc(hidden)]
+    /// Sets the recorder that stores the details of failed calls.
     pub fn set_recorder(&mut self, recorder: Arc<dyn FailureRecorder>) {
         self.recorder = Some(recorder);
     }
@@ -125,8 +124,7 @@ impl PluginSink {
         self.account.usage.clone()
     }
 
-    /// The problems that the sink reports about its target. Internal.
-    #[doc(hidden)]
+    /// The problems that the sink reports about its target.
     pub fn findings(&self) -> SinkFindings {
         SinkFindings(self.account.clone())
     }

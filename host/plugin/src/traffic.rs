@@ -70,8 +70,7 @@ impl Traffic {
         self.received.load(Relaxed)
     }
 
-    /// Commits with a request that was still open, or had failed and was not retried. Internal.
-    #[doc(hidden)]
+    /// Commits with a request that was still open, or had failed and was not retried.
     pub fn unconfirmed_commits(&self) -> u64 {
         self.unconfirmed_commits.load(Relaxed)
     }
@@ -80,31 +79,26 @@ impl Traffic {
         self.unconfirmed_commits.fetch_add(1, Relaxed);
     }
 
-    /// Returns how many requests got a 429 and were repeated by the host. Internal.
-    #[doc(hidden)]
+    /// Returns how many requests got a 429 and were repeated by the host.
     pub fn repeated(&self) -> u64 {
         self.repeated.load(Relaxed)
     }
 
-    #[doc(hidden)]
     pub fn record_repeated(&self) {
         self.repeated.fetch_add(1, Relaxed);
     }
 
-    /// Returns how many requests a quota has refused, at the target or in the host. Internal.
-    #[doc(hidden)]
+    /// Returns how many requests a quota has refused, at the target or in the host.
     pub fn refusals(&self) -> u64 {
         self.refusals.load(Relaxed)
     }
 
-    /// Returns how many requests may have changed a target, including unfinished ones. Internal.
-    #[doc(hidden)]
+    /// Returns how many requests may have changed a target, including unfinished ones.
     pub fn mutations(&self) -> u64 {
         self.mutations.load(Relaxed)
     }
 
-    /// Counts a request, statement or command that may change a target. Internal.
-    #[doc(hidden)]
+    /// Counts a request, statement or command that may change a target.
     pub fn record_mutation(&self) {
         self.mutations.fetch_add(1, Relaxed);
     }
@@ -119,8 +113,7 @@ impl Traffic {
         self.reads.fetch_add(1, Relaxed);
     }
 
-    /// Counts a request that a quota has refused, which therefore is no mutation. Internal.
-    #[doc(hidden)]
+    /// Counts a request that a quota has refused, which therefore is no mutation.
     pub fn record_refusal(&self, was_mutation: bool) {
         self.refusals.fetch_add(1, Relaxed);
         self.mutations.fetch_sub(was_mutation.into(), Relaxed);

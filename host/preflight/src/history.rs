@@ -32,7 +32,6 @@ impl RetentionSupport {
 
 /// Like [`fitness`], but also considers read transactions that hold back compaction, the
 /// refresh schedule, and whether the server supports `RETAIN HISTORY`.
-#[doc(hidden)]
 pub fn check_history(
     forecast: &Forecast<'_>,
     found: &ResolvedObject,

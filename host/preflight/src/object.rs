@@ -77,7 +77,6 @@ pub fn view(
 
 /// Reports whether `key` is proved unique by Materialize, checked for duplicates at run time,
 /// or trusted to be unique. Returns a warning if none of these applies.
-#[doc(hidden)]
 pub fn check_key(spec: &SinkSpec, found: &ResolvedObject, key: &[String]) -> Finding {
     let name = found.object.name();
     let columns = key.join(", ");
@@ -91,8 +90,7 @@ pub fn check_key(spec: &SinkSpec, found: &ResolvedObject, key: &[String]) -> Fin
 }
 
 /// Returns a message that explains the cost of checking `key` for duplicates at run time, and how
-/// to turn that check off. Internal to the host.
-#[doc(hidden)]
+/// to turn that check off.
 pub fn watched_key(key: &[String]) -> String {
     format!(
         "the key ({}) is watched for duplicates, because Materialize has not proved it unique. That \

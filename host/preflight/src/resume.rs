@@ -10,7 +10,6 @@ use super::{Finding, Level};
 
 /// Checks whether a run can continue from the `stored` checkpoint. Returns the findings, and
 /// the frontier from which the run would resume.
-#[doc(hidden)]
 pub fn check_checkpoint(
     forecast: &Forecast<'_>,
     stored: Option<&str>,

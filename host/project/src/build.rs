@@ -37,7 +37,6 @@ pub fn build(folder: &Path, out: Option<&Path>, programs: Option<&Path>) -> Resu
 ///
 /// # Errors
 /// As [`build`].
-#[doc(hidden)]
 pub fn build_candidate(folder: &Path, out: Option<&Path>) -> Result<Candidate, Error> {
     compile(folder, out, None)
 }

@@ -11,7 +11,6 @@ use crate::error::Error;
 use crate::stale;
 
 /// A component in a temporary folder. Dropping it leaves the project as it was.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct Candidate {
     file: PathBuf,

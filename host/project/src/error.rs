@@ -20,7 +20,6 @@ pub enum Error {
         reason: &'static str,
     },
     /// The language's SDK has only the full interface.
-    #[doc(hidden)]
     #[error(
         "the template for {0} has only the full interface; remove --events, or choose rust, \
          javascript, typescript or python"

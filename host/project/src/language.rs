@@ -50,7 +50,6 @@ impl Language {
 }
 
 /// The interface that a new sink implements.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Form {
     /// `put`, `delete` and `clear`.
@@ -61,7 +60,6 @@ pub enum Form {
     Full,
 }
 
-#[doc(hidden)]
 impl Form {
     /// The short form, if the language's SDK has one.
     #[must_use]

@@ -27,7 +27,6 @@ pub use build::{Built, build};
 pub use create::{Created, create, quoted};
 pub use error::Error;
 pub use language::{Form, Language};
-#[doc(hidden)]
 pub use {
     build::build_candidate,
     candidate::Candidate,

@@ -22,7 +22,6 @@ const SKIPPED: [&str; 6] = [
 ];
 
 /// A component that is older than the source of its project.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct StaleBuild {
     /// The project's directory.
@@ -51,7 +50,6 @@ impl StaleBuild {
 }
 
 /// The directory of the project whose default output is `component`, which need not exist yet.
-#[doc(hidden)]
 #[must_use]
 pub fn project_of(component: &Path) -> Option<PathBuf> {
     Some(find_project(component)?.0)

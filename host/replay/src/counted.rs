@@ -43,8 +43,7 @@ struct Counts {
     in_target: i64,
 }
 
-/// Replays one view's dead letters into a target that stores row counts. Internal.
-#[doc(hidden)]
+/// Replays one view's dead letters into a target that stores row counts.
 #[derive(Debug)]
 pub struct CountedReplay {
     sink_id: String,

@@ -37,7 +37,6 @@ pub enum ReplayError {
     #[error(transparent)]
     Stream(#[from] StreamError),
     /// The sink's `read-back` returned an invalid page.
-    #[doc(hidden)]
     Page(#[from] PageError),
     /// The checkpoint cannot be written.
     #[error(transparent)]
@@ -45,8 +44,7 @@ pub enum ReplayError {
 }
 
 impl ReplayError {
-    /// Returns the problem and its remedy. Internal.
-    #[doc(hidden)]
+    /// Returns the problem and its remedy.
     pub fn message(&self) -> Message {
         match self {
             Self::NothingCommitted => Message::new(
@@ -100,20 +98,15 @@ pub enum Stays {
     /// the target might ignore them.
     JustChanged,
     /// The sink rejected the same event again.
-    #[doc(hidden)]
     EventRefused,
     /// The target stores row counts but cannot be read back, and its count of this row is unknown.
-    #[doc(hidden)]
     CountUnknown,
     /// The dead letter is an update with its previous row, but the sink no longer requests previous
     /// rows.
-    #[doc(hidden)]
     PairedUpdate,
     /// The row has left the view, and the target keeps such rows but may never have stored this one.
-    #[doc(hidden)]
     OnlyCopy,
     /// The row has left the view, and its record in a shared target may be another writer's.
-    #[doc(hidden)]
     PossibleLeftover,
     /// The event is outdated, and the receiver has not accepted the current row that must follow it.
     NoFollowUp,

@@ -9,7 +9,6 @@ use mz_sink_core::types::View;
 use super::Stays;
 
 /// The kind of batch that an event was in, which affects its idempotency key and its payload.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum EventKind {
@@ -32,7 +31,6 @@ impl EventKind {
 }
 
 /// The properties that consecutive events must share to be sent in one batch.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EventForm {
     /// The kind of batch that the events were originally in.

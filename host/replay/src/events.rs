@@ -1,5 +1,4 @@
 //! Replays dead letters as their original events, with the same payloads and idempotency keys.
-//! Internal to the host; not a stable API.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -16,15 +16,12 @@
 mod counted;
 mod error;
 mod event_form;
-#[doc(hidden)]
 pub mod events;
 pub mod follow_up;
 mod kept;
 mod keyed;
 mod outcome;
-#[doc(hidden)]
 pub mod plan;
-#[doc(hidden)]
 pub mod read;
 #[cfg(test)]
 mod tests;

@@ -22,8 +22,7 @@ pub struct Replayed {
     /// Why dead letters must remain, by correlation key (upsert) or by id (diff).
     pub(super) stays: BTreeMap<String, Stays>,
     /// The form of the events, if `rows` are the dead letters' original events. Such rows need a
-    /// separate write. Internal.
-    #[doc(hidden)]
+    /// separate write.
     pub events: Option<EventForm>,
     /// Whether `rows` are current rows that already have the columns of previous rows.
     pub is_paired: bool,
@@ -122,8 +121,7 @@ impl Replayed {
         }
     }
 
-    /// Keeps only the dead letters of `rows`, which a failed write has delivered or rejected. Internal.
-    #[doc(hidden)]
+    /// Keeps only the dead letters of `rows`, which a failed write has delivered or rejected.
     pub fn retain(&mut self, rows: &[Refusal]) {
         let rows = rows.iter().filter(|row| row.view == self.view);
         let aliases = |name| self.stands_for.get(name).into_iter().flatten();
@@ -134,8 +132,7 @@ impl Replayed {
             .retain(|entry| names.contains(&entry.key) || names.contains(&entry.id));
     }
 
-    /// Whether the entries come from a comparison with the target. Internal.
-    #[doc(hidden)]
+    /// Whether the entries come from a comparison with the target.
     pub fn is_repair(&self) -> bool {
         self.entries.iter().any(|entry| entry.category == WRONG)
     }

@@ -67,8 +67,7 @@ impl Writes {
     }
 
     /// Returns the checkpoint [`Self::next`], extended with the timestamp ranges that a later
-    /// replay must not write again. Internal.
-    #[doc(hidden)]
+    /// replay must not write again.
     pub fn next_for(&self, replayed: &[Replayed]) -> Result<String, ReplayError> {
         let mut annotations = self.claimed.annotations();
         for (view, range) in replayed
@@ -92,8 +91,6 @@ impl Writes {
 
     /// Returns the checkpoint for an intermediate write, when a replay needs several writes.
     /// `write` is the number of that write. The checkpoint keeps a running worker waiting.
-    /// Internal.
-    #[doc(hidden)]
     pub fn held(&self, write: usize) -> Result<String, ReplayError> {
         let mut held = self.claimed.clone();
         held.nonce = held.annotations().append_to(Checkpoint::nonce_of_command(

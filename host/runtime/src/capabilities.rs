@@ -48,8 +48,7 @@ pub(crate) fn log_warnings(config: &Config) -> JoinSet<()> {
     task
 }
 
-/// Makes the host repeat requests that get a 429, as it does in a worker. Internal.
-#[doc(hidden)]
+/// Makes the host repeat requests that get a 429, as it does in a worker.
 pub fn retry_throttled(capabilities: &mut Capabilities) {
     let queue = SinkQueue::new(&[], true);
     capabilities.update(|http: &mut HttpClient| http.set_queue(queue.into()));

@@ -72,11 +72,10 @@ pub async fn request_snapshot(
 }
 
 /// Moves the sink to the Materialize environment that its configuration connects to, and requests a
-/// snapshot of all views there. Returns a summary. Internal.
+/// snapshot of all views there. Returns a summary.
 ///
 /// # Errors
 /// Returns an error if there is no checkpoint or it cannot be written.
-#[doc(hidden)]
 pub async fn accept_environment(deployment: &Deployment) -> Result<String, Failure> {
     let policy = schema_policy(&deployment.config, &deployment.inspection);
     let guarantee = deployment.inspection.guarantee;
@@ -103,8 +102,7 @@ pub async fn accept_component(deployment: &Deployment) -> Result<Checkpoint, Fai
 }
 
 /// Records in the checkpoint that the configured embeddings endpoints serve the same models that
-/// produced the stored vectors. Internal.
-#[doc(hidden)]
+/// produced the stored vectors.
 pub async fn accept_endpoint(deployment: &Deployment) -> Result<Checkpoint, Failure> {
     let policy = schema_policy(&deployment.config, &deployment.inspection);
     update(deployment, |stored, _| {

@@ -15,8 +15,7 @@ use crate::failure::Failure;
 use crate::{config_schema, load, previous_rows};
 
 /// Returns the delivery mode that a component declares. A deployment has it
-/// already. Internal.
-#[doc(hidden)]
+/// already.
 pub fn declared_mode(inspection: &Inspection) -> DeliveryMode {
     DeliveryMode::declared(inspection.guarantee, &config_schema::of(inspection))
 }

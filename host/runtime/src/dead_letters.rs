@@ -31,10 +31,8 @@ use crate::state;
 
 pub use crate::state::keep_by_default;
 pub(crate) use delivered::record_complete_view;
-#[doc(hidden)]
 pub use delivered::{delivered_since, undelivered};
 use locate::DOUBT;
-#[doc(hidden)]
 pub use locate::{admit_removal, locate, other_partitions};
 pub use retired::{Retired, RetiredStore, is_retired_key, retire};
 pub use store::{LetterStore, file_failure};
@@ -68,12 +66,10 @@ pub fn list(config: &Config) -> Result<Option<Vec<Entry>>, Failure> {
 }
 
 /// The inode, size and change time of the files behind [`list`] and [`undelivered`].
-#[doc(hidden)]
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Fingerprint([Option<(u64, u64, i64, i64)>; 2]);
 
 /// Returns a value that changes with a sink's dead letters, or `None` if they are not in a file.
-#[doc(hidden)]
 pub fn fingerprint(config: &Config) -> Option<Fingerprint> {
     if config.dead_letter_store.is_some() {
         return None;

@@ -1,4 +1,4 @@
-//! Checks a configuration against the columns that its sink declares. Internal.
+//! Checks a configuration against the columns that its sink declares.
 
 use mz_sink_config::{Config, SourceView};
 use mz_sink_core::catalog::split_name;

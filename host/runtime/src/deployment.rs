@@ -138,8 +138,7 @@ impl Deployment {
     }
 
     /// Creates a sink whose errors are not recorded as the last failure, for calls that are
-    /// expected to fail. Internal.
-    #[doc(hidden)]
+    /// expected to fail.
     pub fn unrecorded_sink(&self) -> Result<DeployedSink, Failure> {
         let config = &self.config;
         let mut sink = PluginSink::new(
@@ -174,8 +173,7 @@ impl Deployment {
     }
 
     /// Returns the state (ledger and dead letters) that all sinks created from this deployment
-    /// share. Internal.
-    #[doc(hidden)]
+    /// share.
     pub fn state(&self) -> Result<&State, Failure> {
         if let Some(state) = self.state.get() {
             return Ok(state);
@@ -184,8 +182,7 @@ impl Deployment {
         Ok(self.state.get_or_init(|| state))
     }
 
-    /// Reads the text of the sink's checkpoint, if it has one. Internal.
-    #[doc(hidden)]
+    /// Reads the text of the sink's checkpoint, if it has one.
     pub async fn stored_checkpoint(&self) -> Result<Option<String>, Failure> {
         let mut source = self.source();
         let mut sink = self.sink()?;
@@ -229,8 +226,7 @@ impl Deployment {
     }
 
     /// Builds the sink's [`SinkSpec`] from the configuration and the keywords in the component's
-    /// schema. Internal.
-    #[doc(hidden)]
+    /// schema.
     pub fn spec(&self) -> SinkSpec {
         let mut settings = self.config.source_settings();
         settings.schema = schema_policy(&self.config, &self.inspection);
@@ -266,14 +262,12 @@ impl Deployment {
         previous_rows::pairs_rows(&self.config, &self.inspection)
     }
 
-    /// Returns the `target.other_rows` setting. Internal.
-    #[doc(hidden)]
+    /// Returns the `target.other_rows` setting.
     pub fn other_rows(&self) -> Option<OtherRows> {
         self.config.source_settings().schema.other_rows
     }
 
-    /// Returns whether the target has rows of other writers, which must be kept. Internal.
-    #[doc(hidden)]
+    /// Returns whether the target has rows of other writers, which must be kept.
     pub fn shares_target(&self) -> bool {
         self.other_rows() == Some(OtherRows::Keep)
     }
@@ -427,8 +421,7 @@ pub fn connect_options(config: &Config) -> Result<ConnectOptions, Failure> {
 }
 
 /// Validates the settings that the config crate cannot check itself: the capability sections and
-/// the Materialize URL. Reads no secrets. Internal.
-#[doc(hidden)]
+/// the Materialize URL. Reads no secrets.
 pub fn check_operator_settings(config: &Config) -> Result<(), mz_sink_config::ConfigError> {
     capabilities::CAPABILITIES.check_sections(config)?;
     mz_sink_redis::check_settings(config)?;

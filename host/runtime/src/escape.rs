@@ -1,6 +1,5 @@
 //! Escapes untrusted strings for logs and terminals.
 
-#[doc(hidden)]
 pub use mz_sink_message::redact::without_tokens;
 
 /// Returns whether `c` could end a line, control a terminal, or change the text direction.

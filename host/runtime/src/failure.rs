@@ -97,8 +97,7 @@ impl Failure {
         }
     }
 
-    /// Converts a session error, keeping its code and remedy. Internal.
-    #[doc(hidden)]
+    /// Converts a session error, keeping its code and remedy.
     pub fn of_session(error: &SessionError) -> Self {
         let kind = if error.needs_operator() {
             Kind::NeedsOperator
@@ -108,41 +107,35 @@ impl Failure {
         Self::new(kind, error.code(), "").map_message(|_| error.message())
     }
 
-    /// Like [`Self::failed`], but takes a [`Message`], which can carry a remedy. Internal.
-    #[doc(hidden)]
+    /// Like [`Self::failed`], but takes a [`Message`], which can carry a remedy.
     pub fn failed_with(code: &str, message: Message) -> Self {
         Self::failed(code, "").map_message(|_| message)
     }
 
-    /// Like [`Self::usage`], but takes a [`Message`], which can carry a remedy. Internal.
-    #[doc(hidden)]
+    /// Like [`Self::usage`], but takes a [`Message`], which can carry a remedy.
     pub fn usage_with(code: &str, message: Message) -> Self {
         Self::usage(code, "").map_message(|_| message)
     }
 
-    /// Like [`Self::needs_operator`], but takes a [`Message`], which can carry a remedy. Internal.
-    #[doc(hidden)]
+    /// Like [`Self::needs_operator`], but takes a [`Message`], which can carry a remedy.
     pub fn needs_operator_with(code: &str, message: Message) -> Self {
         Self::needs_operator(code, "").map_message(|_| message)
     }
 
-    /// Adds a remedy in which each `{}` stands for one of `parts`. Internal.
-    #[doc(hidden)]
+    /// Adds a remedy in which each `{}` stands for one of `parts`.
     #[must_use]
     pub fn advise_with(self, remedy: &'static str, parts: impl IntoIterator<Item = Part>) -> Self {
         self.map_message(|message| message.advise_with(remedy, parts))
     }
 
     /// Adds a plain-text remedy. Use [`Self::advise_with`] for a remedy that names a sink's setting
-    /// or command. Internal.
-    #[doc(hidden)]
+    /// or command.
     #[must_use]
     pub fn advise(self, remedy: impl ToString) -> Self {
         self.map_message(|message| message.advise(remedy))
     }
 
-    /// Replaces the message with the result of `edit`, and renders the text again. Internal.
-    #[doc(hidden)]
+    /// Replaces the message with the result of `edit`, and renders the text again.
     #[must_use]
     pub fn map_message(self, edit: impl FnOnce(Message) -> Message) -> Self {
         let message = edit(*self.message).bounded(MAX_MESSAGE);
@@ -153,22 +146,19 @@ impl Failure {
         }
     }
 
-    /// Words the error for `audience`, unless an audience was already set. Internal.
-    #[doc(hidden)]
+    /// Words the error for `audience`, unless an audience was already set.
     #[must_use]
     pub fn for_audience(mut self, audience: &Audience) -> Self {
         self.audience.get_or_insert_with(|| audience.clone().into());
         self.map_message(|message| message)
     }
 
-    /// Returns the audience that [`Self::text`] is worded for. Internal.
-    #[doc(hidden)]
+    /// Returns the audience that [`Self::text`] is worded for.
     pub fn audience(&self) -> Audience {
         self.audience.as_deref().cloned().unwrap_or_default()
     }
 
-    /// Returns the structured message, which keeps the problem and the remedy apart. Internal.
-    #[doc(hidden)]
+    /// Returns the structured message, which keeps the problem and the remedy apart.
     pub fn message(&self) -> &Message {
         &self.message
     }
@@ -207,8 +197,7 @@ impl Failure {
         ExitCode::from(self.exit_status())
     }
 
-    /// Returns [`Self::exit_code`] as a number. Internal.
-    #[doc(hidden)]
+    /// Returns [`Self::exit_code`] as a number.
     pub fn exit_status(&self) -> u8 {
         self.kind as u8
     }

@@ -23,8 +23,7 @@ pub async fn file(place: &ComponentPlace, config: Option<&Config>) -> Result<Pat
 }
 
 /// Like [`file()`], but also returns the temporary directory that holds the file if the cache is
-/// not writable. Dropping the directory deletes the file. Internal.
-#[doc(hidden)]
+/// not writable. Dropping the directory deletes the file.
 #[allow(clippy::disallowed_methods, reason = "released `FetchError`")]
 pub async fn scoped(
     place: &ComponentPlace,

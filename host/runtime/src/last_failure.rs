@@ -1,5 +1,4 @@
-//! Stores a sink's last failure in a file that only its owner can read. Internal to the host; not a
-//! stable API.
+//! Stores a sink's last failure in a file that only its owner can read.
 //!
 //! Responses and traces can quote rows, so they must never reach a log, a metric or a status.
 

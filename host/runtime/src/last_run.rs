@@ -1,4 +1,4 @@
-//! Records when the last process to run a sink on this machine started, and how it ended. Internal.
+//! Records when the last process to run a sink on this machine started, and how it ended.
 //!
 //! The process keeps the record locked while it runs, so an unlocked record without an end means
 //! that the process was killed. It also touches the record every second, so a locked record that

@@ -1,5 +1,4 @@
-//! Inspects and removes the ledger in a sink's [state](crate::state). Internal to the host; not a
-//! stable API.
+//! Inspects and removes the ledger in a sink's [state](crate::state).
 
 use mz_sink_core::ledger::{self, Manifest};
 use mz_sink_core::session::SessionError;

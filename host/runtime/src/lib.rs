@@ -70,7 +70,6 @@ pub use deployment::Deployment;
 pub use failure::Failure;
 pub use mz_sink_builtins::Builtin;
 pub use mz_sink_config::{ComponentPlace, Config};
-#[doc(hidden)]
 pub use mz_sink_driver::SpillTotal;
 pub use mz_sink_source::random_seed;
 pub use sandbox::Sandboxed;

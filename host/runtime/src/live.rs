@@ -24,8 +24,7 @@ pub async fn resolve(
     Ok(relation(query_or_name, found.as_ref()))
 }
 
-/// Looks up an object, or returns `None` for a query. Fails as [`resolve`] does. Internal.
-#[doc(hidden)]
+/// Looks up an object, or returns `None` for a query. Fails as [`resolve`] does.
 pub async fn find(
     source: &mut Materialize,
     query_or_name: &str,
@@ -43,8 +42,7 @@ pub async fn find(
     }
 }
 
-/// Converts the result of [`find`] to that of [`resolve`]. Internal.
-#[doc(hidden)]
+/// Converts the result of [`find`] to that of [`resolve`].
 pub fn relation(query: &str, found: Option<&ResolvedObject>) -> (String, Option<Vec<Column>>) {
     let Some(ResolvedObject { object, .. }) = found else {
         return (by_query(query), None);
@@ -56,8 +54,7 @@ pub fn relation(query: &str, found: Option<&ResolvedObject>) -> (String, Option<
     )
 }
 
-/// Returns whether `text` is a query rather than the name of an object. Internal.
-#[doc(hidden)]
+/// Returns whether `text` is a query rather than the name of an object.
 pub fn is_query(text: &str) -> bool {
     let text = text.trim_start();
     let word = text

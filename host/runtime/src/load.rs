@@ -85,14 +85,11 @@ pub fn component_only(path: &Path, config: Option<&Config>) -> Result<SinkCompon
 }
 
 /// Creates the engine for `test` and `dev`, which compiles quickly but produces slower code.
-/// Internal.
-#[doc(hidden)]
 pub fn development_engine(config: &Config) -> Result<Engine, Failure> {
     Ok(engine(Some(config), None)?.with_baseline_compiler())
 }
 
-/// Like [`component_only`], with the compiler of [`development_engine`]. Internal.
-#[doc(hidden)]
+/// Like [`component_only`], with the compiler of [`development_engine`].
 pub fn component_quickly(path: &Path, config: Option<&Config>) -> Result<SinkComponent, Failure> {
     let engine = engine(config, None)?.with_baseline_compiler();
     load(path, config, None, Some(&engine))
@@ -105,8 +102,7 @@ fn wrong(config: Option<&Config>, field: &str, message: Message) -> Failure {
     }
 }
 
-/// Returns `shared`, or else a new engine, with the configured component limits applied. Internal.
-#[doc(hidden)]
+/// Returns `shared`, or else a new engine, with the configured component limits applied.
 pub fn engine(config: Option<&Config>, shared: Option<&Engine>) -> Result<Engine, Failure> {
     let component = config.map(|config| config.component.clone());
     let component = component.unwrap_or_default();
@@ -178,8 +174,7 @@ fn unpacked(builtin: &Builtin) -> io::Result<Vec<u8>> {
 
 /// Like [`Engine::new`], but continues without a cache if the cache directory is not writable. A
 /// writable but untrusted directory is still an error, so that the root user does not leave files
-/// in a service's state directory. Internal.
-#[doc(hidden)]
+/// in a service's state directory.
 pub fn new_engine(options: EngineOptions) -> Result<Engine, LoadError> {
     let engine = match Engine::new(options.clone()) {
         Err(LoadError::CacheDirectory { path, reason })

@@ -23,8 +23,7 @@ pub fn memory() -> u64 {
 }
 
 /// Resolves when the container is about to reach its memory limit, at which the kernel would kill
-/// its largest process, or all of them. Work that can be abandoned should then end. Internal.
-#[doc(hidden)]
+/// its largest process, or all of them. Work that can be abandoned should then end.
 pub async fn memory_exhausted() -> Failure {
     let Some(cgroup) = MemoryCgroup::of_process() else {
         return std::future::pending().await;

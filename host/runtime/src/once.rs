@@ -1,5 +1,4 @@
-//! Lets a run wait for an earlier `run --once` of its sink on this machine. Internal to the host;
-//! not a stable API.
+//! Lets a run wait for an earlier `run --once` of its sink on this machine.
 //!
 //! The earlier run locks a file, and writes a counter to it while it makes progress. This only
 //! saves repeated work: a run that does not wait fences the other one, as it would from another

@@ -1,4 +1,4 @@
-//! Judges whether a sink can start, for `serve`, `check`, `plan` and `deploy` alike. Internal.
+//! Judges whether a sink can start, for `serve`, `check`, `plan` and `deploy` alike.
 
 use mz_sink_config::{CheckpointStore, Config};
 use mz_sink_message::Message;

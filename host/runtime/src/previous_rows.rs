@@ -1,5 +1,5 @@
 //! Determines whether a sink receives each change with its previous row, and checks that its source
-//! can provide that. Internal.
+//! can provide that.
 
 use mz_sink_config::Config;
 use mz_sink_core::types::{Envelope, Guarantee};

@@ -1,4 +1,4 @@
-//! Describes what a sink reads and where it writes, using only its configuration. Internal.
+//! Describes what a sink reads and where it writes, using only its configuration.
 
 use mz_sink_config::Config;
 use mz_sink_config::parse_url;

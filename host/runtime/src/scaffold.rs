@@ -44,7 +44,6 @@ use declaration::Declaration;
 use source::View;
 
 pub use source::SourceObject;
-#[doc(hidden)]
 pub use {
     draft::{Configured, load_with},
     key_flag::split_key,
@@ -75,8 +74,7 @@ fn bad_target(error: &TargetError, example: &str) -> Failure {
     bad_flag(format!("--to {error}")).advise(format!("for example, --to {example}"))
 }
 
-/// Returns the comment that starts a generated configuration file for `component`. Internal.
-#[doc(hidden)]
+/// Returns the comment that starts a generated configuration file for `component`.
 pub fn header(component: &ComponentPlace) -> String {
     let name = one_line(component.to_string().trim_start_matches("builtin:"));
     format!("# Connects to {URL}. More settings: mz-wasm-sink example-config {name}\n")
@@ -127,8 +125,7 @@ impl Scaffold {
         Self::of_builtin(sink, vec![View::example()], sink.example_target)
     }
 
-    /// Like [`Self::example`], but for a component that is not built in. Internal.
-    #[doc(hidden)]
+    /// Like [`Self::example`], but for a component that is not built in.
     pub fn example_of(
         component: &ComponentPlace,
         inspection: &Inspection,

@@ -1,5 +1,5 @@
 //! Diagnoses why the frontier of a sink's object is not current: the object has stopped advancing,
-//! or this machine's clock is wrong. Internal to the host; not a stable API.
+//! or this machine's clock is wrong.
 //!
 //! The diagnosis never affects delivery: it uses a separate connection, and its errors are ignored.
 

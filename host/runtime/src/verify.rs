@@ -24,7 +24,6 @@ use mz_sink_message::{command, short_command};
 use crate::{Deployment, Failure, dead_letters};
 use pacing::ReadPacer;
 pub use repair::{Repaired, repair};
-#[doc(hidden)]
 pub use schedule::commented_settings;
 pub(crate) use schedule::{Verifier, checks_at_start, is_enabled};
 use settle::{is_right, lasting_differences, settle_time};

@@ -102,30 +102,25 @@ impl Worker {
         })
     }
 
-    /// Installs a hook that intercepts the calls of the sandboxed sink. Internal.
-    #[doc(hidden)]
+    /// Installs a hook that intercepts the calls of the sandboxed sink.
     pub fn interpose(&mut self, interposer: Arc<dyn mz_sink_sandbox::interpose::Interposer>) {
         self.sink.sink.0.interpose(interposer);
     }
 
     /// Makes the run end once it has committed through Materialize's current timestamp, and then
-    /// set `has_finished`. Internal.
-    #[doc(hidden)]
+    /// set `has_finished`.
     pub fn set_once(&mut self, has_finished: Arc<AtomicBool>) {
         self.once = Some(has_finished);
     }
 
     /// Marks this [`Self::set_once`] run as the first step of a CLI command. The run then fails if
     /// the sink has no checkpoint, and keeps its history hold in [`WorkerContext::upstream`] when
-    /// it ends. Internal.
-    #[doc(hidden)]
+    /// it ends.
     pub fn precede_command(&mut self) {
         self.precedes_command = true;
     }
 
     /// Sets the tenant's share of Materialize connections, which comparisons also draw from.
-    /// Internal.
-    #[doc(hidden)]
     pub fn set_sessions(&mut self, sessions: Share) {
         self.sessions = Some(sessions);
     }
@@ -158,8 +153,7 @@ impl Worker {
         &self.deployment
     }
 
-    /// Returns a description of the worker's views and target. Internal.
-    #[doc(hidden)]
+    /// Returns a description of the worker's views and target.
     pub fn route(&self) -> Route {
         Route::of(&self.deployment.config, &self.deployment.inspection.name)
     }

@@ -93,14 +93,12 @@ impl Share {
         self.enqueue(|queue| queue.ask(self.tenant, permits))
     }
 
-    /// The same, ahead of the tenant's ordinary requests. Internal.
-    #[doc(hidden)]
+    /// The same, ahead of the tenant's ordinary requests.
     pub fn wait_urgently(&self, permits: usize) -> Acquire {
         self.enqueue(|queue| queue.ask_urgently(self.tenant, permits))
     }
 
-    /// Charges usage to the tenant, which lowers its priority. Internal.
-    #[doc(hidden)]
+    /// Charges usage to the tenant, which lowers its priority.
     pub fn charge(&self, used: u64) {
         self.semaphore.state().queue.charge(self.tenant, used);
     }

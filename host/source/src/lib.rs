@@ -27,12 +27,10 @@
 mod block;
 mod fetch;
 mod logins;
-#[doc(hidden)]
 pub mod materialize;
 mod random;
 mod session;
 
 pub use block::{Row, RowBlock};
-#[doc(hidden)]
 pub use random::random_seed;
 pub use session::Session;

@@ -17,11 +17,8 @@ pub struct Materialize {
     /// Read again for every connection, because the password may have been replaced.
     password_file: Option<PathBuf>,
     session: Option<Session>,
-    #[doc(hidden)]
     pub memory_budget: Option<MemoryBudget>,
-    #[doc(hidden)]
     pub allowed_objects: Option<Vec<String>>,
-    #[doc(hidden)]
     pub known_objects: Vec<ResolvedObject>,
 }
 

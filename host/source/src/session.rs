@@ -73,8 +73,7 @@ impl Session {
     }
 
     /// [`Self::query`] that also sends the statements of the `next` calls, so that they share its round trip.
-    /// They run even if this one fails. Internal.
-    #[doc(hidden)]
+    /// They run even if this one fails.
     pub async fn query_pipelined(
         &mut self,
         sql: &str,
@@ -100,8 +99,7 @@ impl Session {
         self.collect(response).await
     }
 
-    /// Drops the responses of statements that were sent ahead. Call this before [`Self::query`]. Internal.
-    #[doc(hidden)]
+    /// Drops the responses of statements that were sent ahead. Call this before [`Self::query`].
     pub fn discard_pipelined(&mut self) {
         self.pipelined.clear();
     }

@@ -36,8 +36,7 @@ impl Error {
         self
     }
 
-    /// The problem and the remedy as data. Internal.
-    #[doc(hidden)]
+    /// The problem and the remedy as data.
     pub fn message(&self) -> &Message {
         &self.message
     }

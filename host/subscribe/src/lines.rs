@@ -1,4 +1,4 @@
-//! The JSON lines that `mz-wasm-sink tail` prints for a batch. Internal.
+//! The JSON lines that `mz-wasm-sink tail` prints for a batch.
 
 mod part;
 

@@ -119,8 +119,7 @@ impl Subscribe {
         self
     }
 
-    /// Shortens the backoff for tests. Internal.
-    #[doc(hidden)]
+    /// Shortens the backoff for tests.
     pub fn retry_policy(mut self, policy: RetryPolicy) -> Self {
         self.request.config.retry = policy;
         self
@@ -174,8 +173,7 @@ impl Subscribe {
         self.start_with(Materialize::new(options, None))
     }
 
-    /// Starts with a source that is already configured. Internal.
-    #[doc(hidden)]
+    /// Starts with a source that is already configured.
     pub fn start_with(mut self, source: Materialize) -> Result<Subscription, Error> {
         self.assign_keys()?;
         let names: Vec<_> = self.request.objects.iter().map(ObjectRef::label).collect();

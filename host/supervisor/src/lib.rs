@@ -50,23 +50,16 @@ mod tests;
 mod versions;
 mod watcher;
 
-#[doc(hidden)]
 pub use admin::tokens as admin_tokens;
 pub use directory::{DirectorySource, read_directory};
 pub use launches::Launch;
-#[doc(hidden)]
 pub use monitor::{HealthPublisher, published};
-#[doc(hidden)]
 pub use mz_sink_message::Form;
 pub use reconcile::{STOP_WITHIN, SupervisorOptions, supervise};
-#[doc(hidden)]
 pub use resources::component_runtime;
-#[doc(hidden)]
 pub use sessions::watch_connections;
 pub use shard::Shard;
 pub use single::run_single;
-#[doc(hidden)]
 pub use single::single_record;
-#[doc(hidden)]
 pub use source::SinkCatalog;
 pub use source::{DesiredStateSource, WritableDirectory};

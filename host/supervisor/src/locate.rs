@@ -36,8 +36,7 @@ impl LocatedSink {
         }
     }
 
-    /// A sink whose file was edited by flags. Internal.
-    #[doc(hidden)]
+    /// A sink whose file was edited by flags.
     pub fn edited(component: Option<ComponentPlace>, config: Config, document: &Document) -> Self {
         Self {
             derived: Some(document.journal()),
@@ -136,8 +135,7 @@ pub fn find(
     }
 }
 
-/// The component that the arguments name, if any, and the configuration file. Internal.
-#[doc(hidden)]
+/// The component that the arguments name, if any, and the configuration file.
 pub fn component_and_file<'a>(
     argument: Option<&'a ComponentPlace>,
     config: Option<&Path>,

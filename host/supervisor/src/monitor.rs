@@ -248,8 +248,7 @@ impl Watched {
     }
 }
 
-/// Stores a sink's health in its run record whenever that health changes. Internal.
-#[doc(hidden)]
+/// Stores a sink's health in its run record whenever that health changes.
 #[derive(Default)]
 pub struct HealthPublisher {
     /// The published health, the worker's epoch, and whether the worker had yet to deliver anything.
@@ -258,7 +257,6 @@ pub struct HealthPublisher {
 
 impl HealthPublisher {
     /// Publishes the health of `record`, unless it is unchanged.
-    #[doc(hidden)]
     pub fn publish(&mut self, record: &Record, recorder: &mut RunRecorder) {
         let mut evidence = Evidence::of(record);
         let health = evidence.health(&evidence.verdict(), &record.audience());
@@ -291,7 +289,6 @@ pub(crate) async fn other_process_delivers(record: &Record) {
 }
 
 /// Returns the evidence that the process of a run has published last, if any.
-#[doc(hidden)]
 pub fn published(run: &LastRun) -> Evidence {
     Evidence::deserialize(&run.health).unwrap_or_default()
 }

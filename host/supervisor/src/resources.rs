@@ -26,7 +26,7 @@ fn cores() -> usize {
     std::thread::available_parallelism().map_or(1, usize::from)
 }
 
-/// Builds the runtime for guest code. Internal.
+/// Builds the runtime for guest code.
 ///
 /// Guests must wait in the fair queue for processor permits, and not in Tokio's run queue, where a
 /// tenant would get CPU time in proportion to its number of sinks. So the runtime has one thread
@@ -36,7 +36,6 @@ fn cores() -> usize {
 ///
 /// # Errors
 /// Returns the system's error if the threads cannot be started.
-#[doc(hidden)]
 pub fn component_runtime() -> std::io::Result<Runtime> {
     Builder::new_multi_thread()
         .worker_threads(cores() + 1)

@@ -18,7 +18,7 @@ struct Connections {
     shared: usize,
 }
 
-/// Returns how many connections the sink can keep open to watch its keys. Internal.
+/// Returns how many connections the sink can keep open to watch its keys.
 pub fn watch_connections(sink: &TenantSink) -> usize {
     if sink.config.source_settings().key_check != KeyCheck::Watch {
         return 0;

@@ -16,8 +16,7 @@ use crate::admin_server::AdminServer;
 /// The tenant of the one sink.
 pub(crate) const TENANT: &str = "run";
 
-/// Creates the record in which [`run_single`] keeps the sink's status. Internal.
-#[doc(hidden)]
+/// Creates the record in which [`run_single`] keeps the sink's status.
 pub fn single_record(config: &Config) -> Arc<Record> {
     let name = Name {
         tenant: TENANT.into(),

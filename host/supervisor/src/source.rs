@@ -36,14 +36,12 @@ pub trait DesiredStateSource: Display {
         None
     }
 
-    /// How its sinks are configured, for the advice in their errors. Internal.
-    #[doc(hidden)]
+    /// How its sinks are configured, for the advice in their errors.
     fn form(&self) -> Form {
         Form::Tenant
     }
 
-    /// The sinks that other processes run, and that this one can recover. Internal.
-    #[doc(hidden)]
+    /// The sinks that other processes run, and that this one can recover.
     fn catalog(&self) -> Option<Arc<dyn SinkCatalog>> {
         None
     }
@@ -56,8 +54,7 @@ pub struct WritableDirectory {
     pub(crate) reload: Arc<Notify>,
 }
 
-/// Looks up sinks that are not in the listing, but whose state is all in shared stores. Internal.
-#[doc(hidden)]
+/// Looks up sinks that are not in the listing, but whose state is all in shared stores.
 pub trait SinkCatalog: Send + Sync {
     /// Whether the sink exists.
     fn contains(&self, name: &SinkName) -> bool;

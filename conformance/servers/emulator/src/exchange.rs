@@ -25,7 +25,6 @@ pub trait Api: Send + Sync + 'static {
     fn max_body_bytes(&self) -> usize;
 
     /// How long a request waits before it is answered.
-    #[doc(hidden)]
     fn latency(&self, _method: &str, _path: &str) -> Duration {
         Duration::ZERO
     }

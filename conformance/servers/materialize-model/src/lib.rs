@@ -1,4 +1,4 @@
-//! An in-process model of Materialize for the test kit and the simulator. Internal to the host.
+//! An in-process model of Materialize for the test kit and the simulator.
 //!
 //! ```text
 //!   the core's SQL ─┬─> Catalog ──────────────> rows of a lookup
@@ -9,11 +9,7 @@
 //! randomness. `materialize-sim` cannot replace it, because sockets would make a failure impossible
 //! to repeat and shrink.
 
-#[doc(hidden)]
 pub mod catalog;
-#[doc(hidden)]
 pub mod cursor;
-#[doc(hidden)]
 pub mod errors;
-#[doc(hidden)]
 pub mod statement;

@@ -43,7 +43,6 @@ impl Drop for Buffered {
 }
 
 /// The memory of `environmentd`. Recorded and generated objects do not count.
-#[doc(hidden)]
 impl Control {
     /// The most bytes of SUBSCRIBE results that were buffered at one time since the last call.
     pub fn take_peak_buffered_bytes(&self) -> u64 {
@@ -58,7 +57,6 @@ impl Control {
     }
 }
 
-#[doc(hidden)]
 impl Control {
     /// The bytes of the rows of all queries that have ended since the last call.
     pub fn take_sent_row_bytes(&self) -> u64 {

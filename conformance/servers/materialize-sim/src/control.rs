@@ -135,7 +135,6 @@ impl Control {
     ///
     /// # Errors
     /// [`SimError::Exists`] if the name is taken.
-    #[doc(hidden)]
     pub fn create_tenant_bench(
         &self,
         name: &str,
@@ -152,7 +151,6 @@ impl Control {
     ///
     /// # Errors
     /// [`SimError::Exists`] if the name is taken.
-    #[doc(hidden)]
     pub fn create_changed_bench(
         &self,
         name: &str,
@@ -266,7 +264,6 @@ impl Control {
     }
 
     /// Returns the size of the rows that all subscriptions have sent, in bytes.
-    #[doc(hidden)]
     pub fn sent_bytes(&self) -> u64 {
         self.world.inner().sent_bytes
     }

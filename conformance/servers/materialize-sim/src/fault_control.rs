@@ -43,20 +43,17 @@ impl Control {
     }
 
     /// Gives each error of a SELECT its own SQLSTATE, as releases after v26.40 do. FETCH keeps XX000.
-    #[doc(hidden)]
     pub fn set_specific_sqlstates(&self, enabled: bool) {
         self.world.inner().specific_sqlstates = enabled;
     }
 
     /// Prints intervals and arrays as v26.40 does, instead of v26.23, in new statements and subscriptions.
     /// New sessions also report that version.
-    #[doc(hidden)]
     pub fn set_new_spellings(&self, enabled: bool) {
         self.world.inner().printer.has_new_spellings = enabled;
     }
 
     /// Fails the next change of rows outside a transaction, after it has committed or before.
-    #[doc(hidden)]
     pub fn fail_next_write(&self, failure: Failure, commits: bool) {
         self.world.inner().write_failure = Some((failure, commits));
     }
@@ -159,7 +156,6 @@ impl Control {
     }
 
     /// Delays each `SELECT` from the catalog, as an overloaded server does.
-    #[doc(hidden)]
     pub fn delay_catalog(&self, delay: Duration) {
         self.world.inner().catalog_delay = delay;
     }
@@ -244,20 +240,17 @@ impl Control {
     }
 
     /// Makes every statement that contains `part` fail. `None` ends this.
-    #[doc(hidden)]
     pub fn fail_statements(&self, part: &str, failure: Option<Failure>) {
         self.world.inner().statement_failure = failure.map(|failure| (part.into(), failure));
     }
 
     /// Makes every statement that contains `part` wait. `None` lets them run.
-    #[doc(hidden)]
     pub fn hold_statements(&self, part: Option<&str>) {
         self.world.inner().held_statements = part.map(String::from);
         self.world.notify();
     }
 
     /// Adds this to the reported size of each object, so that a few rows are read like a large view.
-    #[doc(hidden)]
     pub fn overstate_sizes(&self, bytes: u64) {
         self.world.inner().extra_size = bytes;
     }

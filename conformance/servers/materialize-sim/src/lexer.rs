@@ -73,7 +73,6 @@ pub(crate) fn statements(sql: &str) -> Result<Vec<Vec<Token>>, SqlError> {
 /// Removes the first statement from `input`, and returns it without its semicolon and the comments
 /// around it. Returns `None` if the input has no complete statement. At the end of a script
 /// (`is_end`), a statement needs no semicolon.
-#[doc(hidden)]
 pub fn take_statement(input: &mut String, is_end: bool) -> Option<String> {
     let mut start = None;
     let mut end = 0;

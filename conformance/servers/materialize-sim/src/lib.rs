@@ -83,7 +83,6 @@ pub use bench::BenchOptions;
 pub use control::Control;
 pub use error::SimError;
 pub use faults::{Failure, Logins};
-#[doc(hidden)]
 pub use lexer::take_statement;
 pub use object::{DEFAULT_RETENTION_MS, Kind};
 pub use recording::{ReplayOptions, Speed};

@@ -21,7 +21,6 @@ const MECHANISM: &str = "SCRAM-SHA-256";
 
 impl Control {
     /// Asks for the password with SCRAM from now on. Materialize's default count is 600,000.
-    #[doc(hidden)]
     pub fn use_scram(&self, iterations: NonZeroU32) {
         self.world.inner().scram = Some(Arc::new(Scram {
             iterations,

@@ -52,7 +52,6 @@ impl Column {
     }
 
     /// Like [`Self::new`], but keeps the element types of lists and maps.
-    #[doc(hidden)]
     pub fn declared(name: impl Into<String>, sql_type: &str) -> Result<Self, SimError> {
         let (sql_type, oid, typmod) =
             resolve(sql_type).ok_or_else(|| SimError::UnknownType(sql_type.to_owned()))?;

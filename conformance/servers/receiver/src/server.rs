@@ -72,7 +72,6 @@ impl Server {
     }
 
     /// Like [`Self::start`], on this address.
-    #[doc(hidden)]
     pub async fn start_at(address: SocketAddr) -> io::Result<Self> {
         let listener = TcpListener::bind(address).await?;
         let address = listener.local_addr()?;
@@ -104,7 +103,6 @@ impl Server {
     }
 
     /// Like [`Self::received`], but removes them from the record.
-    #[doc(hidden)]
     #[must_use]
     pub fn take_received(&self) -> Vec<Received> {
         std::mem::take(&mut lock(&self.state).received)

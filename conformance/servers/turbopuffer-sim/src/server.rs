@@ -69,7 +69,6 @@ impl Server {
 
     /// Delays requests by the real service's median latency. A namespace starts at most one log entry in
     /// each `log_interval`, and the writes that wait for it share it.
-    #[doc(hidden)]
     pub fn set_latency(&self, log_interval: Duration) {
         *self.shared.latency_model() = Some(Latency::new(log_interval));
     }

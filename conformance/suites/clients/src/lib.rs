@@ -44,7 +44,6 @@ impl Language {
 }
 
 /// The interpreter that has the Python packages, for programs that run beside a test.
-#[doc(hidden)]
 pub fn python_interpreter() -> Result<std::path::PathBuf> {
     installed("python/.venv/bin/python")
 }

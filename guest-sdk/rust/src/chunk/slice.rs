@@ -10,8 +10,7 @@ impl Chunk {
     }
 
     /// Copies consecutive ranges of rows into one chunk, in which they keep their positions in the
-    /// batch. Returns `None` if there is no range, or the columns differ. Internal.
-    #[doc(hidden)]
+    /// batch. Returns `None` if there is no range, or the columns differ.
     pub fn gather(ranges: &[(&Chunk, Range<usize>)]) -> Option<Chunk> {
         let (first, start) = ranges.first().map(|(chunk, rows)| (chunk, rows.start))?;
         let count = |(chunk, rows): &(&Chunk, Range<usize>)| {

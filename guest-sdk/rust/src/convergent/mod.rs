@@ -32,16 +32,13 @@ mod version;
 mod window;
 
 pub use crate::backoff::Backoff;
-#[doc(hidden)]
 pub use cleanup::{Cleanup, CleanupState, abandoned, clean_up, is_current};
 pub use control::{Commit, Control, Stored};
 pub use graces::{retired_grace, tombstone_grace};
 pub use incarnations::{Incarnations, Retired};
 pub use names::{Names, Unread};
 pub use parts::Parts;
-#[doc(hidden)]
 pub use rejections::{RejectedRow, Rejections};
-#[doc(hidden)]
 pub use retry::{retry, retry_commit};
 pub use target::{Place, Target, Unsent, checkpoint, missing, open, write};
 pub use text_key::TextKey;

@@ -1,4 +1,4 @@
-//! Ordered, at-least-once delivery for the built-in event sinks. Internal; not a stable API.
+//! Ordered, at-least-once delivery for the built-in event sinks.
 //!
 //! ```text
 //!  batch ─► EventReader ─► the sink ─────► Delivery ◄──────► Transport

@@ -52,7 +52,6 @@ fn default_batch_texts() -> u32 {
 
 impl Transform {
     /// Returns the model name to send to the service, without the `#revision=` suffix.
-    #[doc(hidden)]
     pub fn model_name(&self) -> &str {
         let parts = self.model.split_once("#revision=");
         parts.map_or(&self.model, |(name, _)| name)
@@ -60,7 +59,6 @@ impl Transform {
 
     /// Validates the rules that the JSON Schema cannot express. `native` is a non-URL `endpoint`
     /// value to allow, for a target that computes embeddings itself.
-    #[doc(hidden)]
     pub fn check(&self, native: Option<&str>) -> Result<(), Error> {
         if let Some(secret) = &self.api_key_secret {
             check_secret_name("transforms.api_key_secret", secret)?;

@@ -29,7 +29,6 @@ pub trait StoresEmbeddings: Sink {
 
     /// Runs the sink's own checks for [`Diagnose::diagnose`], after the embeddings services have
     /// been checked.
-    #[doc(hidden)]
     fn diagnose_target(&mut self) -> Result<Vec<String>> {
         Ok(Vec::new())
     }

@@ -1,5 +1,4 @@
 //! Shared code for sinks that publish each change as one message to a queue with an HTTP API.
-//! Internal; not a stable API.
 //!
 //! ```text
 //!  batch ─► EventReader ─► Queue::message ─► Backlog ─────► Delivery ──► Queue::outcomes

@@ -41,7 +41,6 @@ pub struct TokenInfo {
     /// Whether it may deploy, roll back, remove, pause, resume and restart sinks.
     pub can_write: bool,
     /// Whether it may see the keys of dead letters, replay and discard them, verify and resnapshot.
-    #[doc(hidden)]
     #[serde(default)]
     pub can_recover: bool,
     /// The maximum component size that its tenant may upload, if this process accepts uploads.

@@ -179,8 +179,7 @@ impl HttpClient {
         self.tenant = tenant;
     }
 
-    /// Applies the sink's quotas and pauses. Internal.
-    #[doc(hidden)]
+    /// Applies the sink's quotas and pauses.
     pub fn set_queue(&mut self, queue: Arc<SinkQueue>) {
         self.queue = queue;
     }
@@ -190,8 +189,7 @@ impl HttpClient {
         self.trace_headers = trace_headers;
     }
 
-    /// Makes a response whose body is late or broken count by its status, with an empty body. Internal.
-    #[doc(hidden)]
+    /// Makes a response whose body is late or broken count by its status, with an empty body.
     pub fn make_bodies_optional(&mut self) {
         self.needs_bodies = false;
     }

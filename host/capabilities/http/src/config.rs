@@ -48,8 +48,7 @@ pub(crate) fn client(config: &Config) -> Result<HttpClient, SetupError> {
     })
 }
 
-/// Parses `grants.http` without reading a secret. Internal.
-#[doc(hidden)]
+/// Parses `grants.http` without reading a secret.
 pub fn parse_policy(config: &Config) -> Result<HttpPolicy, ConfigError> {
     let grants: Vec<_> = config.grants.http.iter().map(granted).collect();
     let policy = HttpPolicy::parse(&grants, &config.grants.nat64);

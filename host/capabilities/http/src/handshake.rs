@@ -19,8 +19,7 @@ use crate::{HttpClient, HttpError};
 /// and a port forwarder without a backend closes a connection only after accepting it.
 const REFUSAL_WAIT: Duration = Duration::from_millis(300);
 
-/// How far a successful handshake got. Internal.
-#[doc(hidden)]
+/// How far a successful handshake got.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Handshake {
     Tcp,
@@ -34,8 +33,7 @@ pub enum Handshake {
 struct Established;
 
 impl HttpClient {
-    /// Resolves the server of `url`, connects and completes TLS. The error is for the operator. Internal.
-    #[doc(hidden)]
+    /// Resolves the server of `url`, connects and completes TLS. The error is for the operator.
     pub async fn handshake(&self, url: &Url) -> Result<Handshake, String> {
         let explain = |error: HttpError| match error {
             HttpError::Denied(denial) => denial.text,

@@ -58,23 +58,19 @@ mod wasi;
 
 pub use address::AddressRules;
 pub use client::{Exchange, HttpClient, HttpSetupError};
-#[doc(hidden)]
 pub use config::parse_policy;
 pub use config::{check_secrets, rate};
 pub use config_error::PolicyError;
 pub use denial::{Denial, Denied};
 pub use endpoint_override::EndpointOverride;
-#[doc(hidden)]
 pub use handshake::Handshake;
 pub use keyring::{KeyStore, Keys};
 pub use mask::{Mask, MaskError, Search};
 pub use message::{HttpError, Request, Response};
 pub use options::{Egress, HttpOptions, TraceHeaders};
 pub use policy::{HttpGrant, HttpPolicy};
-#[doc(hidden)]
 pub use private_range::{is_metadata, private_range};
 pub use proxy::{EgressProxy, proxy};
-#[doc(hidden)]
 pub use queue::SinkQueue;
 pub use rate::{HttpRate, RateLimiter};
 pub use resolver::{Found, Resolver};

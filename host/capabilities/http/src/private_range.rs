@@ -37,14 +37,12 @@ fn overlaps_metadata(range: &IpNet) -> bool {
     metadata.any(|network| network.contains(range) || range.contains(&network))
 }
 
-/// Whether the address is link-local or that of a cloud's metadata service. Internal.
-#[doc(hidden)]
+/// Whether the address is link-local or that of a cloud's metadata service.
 pub fn is_metadata(address: IpAddr) -> bool {
     overlaps_metadata(&address.to_canonical().into())
 }
 
-/// The private network around an address, narrowed until it contains no metadata service. Internal.
-#[doc(hidden)]
+/// The private network around an address, narrowed until it contains no metadata service.
 pub fn private_range(address: IpAddr) -> Option<String> {
     let contains = |block: &str| {
         block

@@ -24,8 +24,7 @@ use super::{HttpError, Response, placeholder, retry_after};
 /// The most bytes of a body that are searched for a placeholder.
 const MAX_LOGIN_BYTES: usize = 4096;
 
-/// The quotas and pauses of a sink, which all its clients share. Internal.
-#[doc(hidden)]
+/// The quotas and pauses of a sink, which all its clients share.
 #[derive(Debug, Default)]
 pub struct SinkQueue {
     quotas: Quotas,
@@ -34,7 +33,6 @@ pub struct SinkQueue {
     retries: AtomicU64,
 }
 
-#[doc(hidden)]
 impl SinkQueue {
     /// With `retries_throttled`, a request that gets a 429 is sent again after a pause.
     pub fn new(quotas: &[RequestQuota], retries_throttled: bool) -> Self {

@@ -96,8 +96,7 @@ fn eviction<'a>(infos: impl Iterator<Item = &'a str>) -> Option<String> {
 }
 
 /// Returns a warning for each configured server that evicts keys. Servers that cannot be reached
-/// are left to the sink to report. Internal.
-#[doc(hidden)]
+/// are left to the sink to report.
 pub async fn eviction_warnings(config: &Config) -> Vec<String> {
     let mut warnings = Vec::new();
     for (name, endpoint) in config::endpoints(config).unwrap_or_default() {

@@ -146,8 +146,7 @@ pub(crate) fn names(config: &Config) -> Vec<String> {
         .collect()
 }
 
-/// Checks the names and types of the settings. Reads no secret. Internal.
-#[doc(hidden)]
+/// Checks the names and types of the settings. Reads no secret.
 pub fn check_settings(config: &Config) -> Result<(), ConfigError> {
     let section = config.capability::<BTreeMap<String, Settings>>(SECTION);
     section.map(drop)

@@ -28,7 +28,5 @@ mod session;
 mod tests;
 
 pub use capability::RedisClient;
-#[doc(hidden)]
 pub use check::eviction_warnings;
-#[doc(hidden)]
 pub use config::check_settings;

@@ -1,4 +1,4 @@
-//! Stores of the [ledger](mz_sink_core::ledger). Internal to the host; not a stable API.
+//! Stores of the [ledger](mz_sink_core::ledger).
 
 mod postgres;
 mod sqlite;

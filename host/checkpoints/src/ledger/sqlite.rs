@@ -220,8 +220,7 @@ impl FileLedger {
     }
 
     /// Returns this ledger if it uses the file at `path`, and otherwise one that does. Opening and closing
-    /// a database creates and deletes two more files. Blocks during an operation. Internal.
-    #[doc(hidden)]
+    /// a database creates and deletes two more files. Blocks during an operation.
     #[must_use]
     pub fn or_at(&self, path: &Path) -> Self {
         let database = self.database.lock().unwrap_or_else(PoisonError::into_inner);

@@ -31,7 +31,6 @@ pub struct Listing {
     /// The tenants.
     pub(super) tenants: Tenants,
     /// The tokens that the files of tenants name, including invalid files.
-    #[doc(hidden)]
     pub tokens: Vec<TenantToken>,
     /// Sinks above the number that their tenant may have.
     pub excess: BTreeSet<SinkName>,
@@ -67,13 +66,11 @@ impl Listing {
     }
 
     /// Whether the tenant exists and its file is valid.
-    #[doc(hidden)]
     pub fn is_valid_tenant(&self, name: &str) -> bool {
         self.tenants.get(name).is_some_and(Option::is_some)
     }
 
     /// What a valid tenant gives each of its sinks, without environment variables.
-    #[doc(hidden)]
     pub fn tenant_config(&self, name: &str) -> Option<crate::Config> {
         let (tenant, file) = self.tenants.get(name)?.as_ref()?;
         tenant.default_config(file, &|_| None).ok()

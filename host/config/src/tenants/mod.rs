@@ -42,7 +42,6 @@ pub use proposal::Proposal;
 pub(crate) use settings::collect;
 pub use settings::{Origin, Setting};
 pub use sink::TenantSink;
-#[doc(hidden)]
 pub use tokens::{TenantToken, TokenKind};
 
 /// Files with a mistake that are read in the folder of a tenant beside its sinks.

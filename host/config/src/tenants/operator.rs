@@ -46,7 +46,6 @@ pub struct Serve {
     #[serde(deserialize_with = "bytes")]
     pub cache_size: u64,
     /// The most bytes that all sinks together may spill to disk. Unlimited by default.
-    #[doc(hidden)]
     #[serde(deserialize_with = "bytes")]
     pub spill_total: u64,
     /// Sinks that run at the same time. Each reserves about 35 GiB of address space, if the process

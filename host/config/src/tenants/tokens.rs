@@ -10,8 +10,7 @@ use crate::admin::TokenSource;
 use crate::expand::expand;
 use crate::shape;
 
-/// What a tenant's token allows. Internal.
-#[doc(hidden)]
+/// What a tenant's token allows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TokenKind {
     Status,
@@ -19,7 +18,6 @@ pub enum TokenKind {
     Recovery,
 }
 
-#[doc(hidden)]
 impl TokenKind {
     /// The name of its setting.
     pub fn setting(self) -> &'static str {
@@ -31,8 +29,7 @@ impl TokenKind {
     }
 }
 
-/// A token in a tenant's file. Internal.
-#[doc(hidden)]
+/// A token in a tenant's file.
 #[derive(Clone, Debug)]
 pub struct TenantToken {
     pub tenant: String,

@@ -15,8 +15,7 @@ pub fn crypto_provider() -> CryptoProvider {
     ring::default_provider()
 }
 
-/// A configuration without a client certificate. Fails if none of `versions` is usable. Internal.
-#[doc(hidden)]
+/// A configuration without a client certificate. Fails if none of `versions` is usable.
 pub fn client_config(
     versions: &[&'static SupportedProtocolVersion],
     verifier: Arc<dyn ServerCertVerifier>,

@@ -77,8 +77,7 @@ impl ClientCertificate {
     }
 
     /// Opens the files of the settings `client_cert_file` and `client_key_file`. An error is about
-    /// the first setting. Internal.
-    #[doc(hidden)]
+    /// the first setting.
     pub fn from_settings(
         certificate: Option<&Path>,
         key: Option<&Path>,

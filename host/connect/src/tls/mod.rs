@@ -15,11 +15,9 @@ mod system;
 mod verifier;
 
 pub use crate::refusal::FileError;
-#[doc(hidden)]
 pub use client::client_config;
 pub use client::crypto_provider;
 pub use files::{CaFile, ClientCertificate};
 pub(crate) use libpq::configure;
 pub(crate) use policy::{Violation, parse};
-#[doc(hidden)]
 pub use system::{system_roots, system_verifier};

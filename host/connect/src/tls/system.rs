@@ -13,8 +13,7 @@ use super::verifier::Verifier;
 static CERTIFICATES: LazyLock<Mutex<Arc<[CertificateDer<'static>]>>> =
     LazyLock::new(Mutex::default);
 
-/// A verifier for the result of [`system_roots`], which also trusts the file `extra`. Internal.
-#[doc(hidden)]
+/// A verifier for the result of [`system_roots`], which also trusts the file `extra`.
 pub fn system_verifier(
     store: Arc<RootCertStore>,
     extra: Option<CaFile>,
@@ -28,8 +27,7 @@ pub fn system_verifier(
     Arc::new(Verifier::System(anchors, extra))
 }
 
-/// Reads the system's root certificates, skipping unreadable ones. Internal.
-#[doc(hidden)]
+/// Reads the system's root certificates, skipping unreadable ones.
 pub fn system_roots() -> RootCertStore {
     // The store is reloaded regularly.
     static WARNING: Once = Once::new();

@@ -16,7 +16,6 @@ pub enum CatalogError {
     /// The object existed earlier, but was dropped or renamed.
     Dropped(String),
     /// The object was dropped or renamed, and the sink waits for another object to take its name.
-    #[doc(hidden)]
     Awaited(String),
     /// A partially qualified name matches several objects.
     Ambiguous {
@@ -26,23 +25,17 @@ pub enum CatalogError {
         found: String,
     },
     /// The configured query cannot be used as a source, for the given reason.
-    #[doc(hidden)]
     BadQuery(String),
     /// The server rejected the configured query.
-    #[doc(hidden)]
     QueryRefused(ServerError),
     /// The configured query refers to an object or schema that does not exist.
-    #[doc(hidden)]
     UnknownInput(String),
     /// An input of the query was dropped during the lookup, or the catalog is lagging.
-    #[doc(hidden)]
     QueryUnsettled,
     /// The `pg_typeof` query for the element types of an object's columns failed.
-    #[doc(hidden)]
     ElementTypes { object: String, message: String },
     /// A plain view or query cannot be resumed. It has no history of its own, and no read
     /// transaction keeps the history of its inputs from being compacted.
-    #[doc(hidden)]
     NotHeld(String),
     /// The catalog item is of a kind that cannot be subscribed to, such as an index.
     NotDurable {
@@ -102,7 +95,6 @@ pub enum CatalogError {
         difference: String,
     },
     /// The object does not have the columns that the sink declares.
-    #[doc(hidden)]
     DeclaredColumns { object: String, difference: String },
     /// A column's new type does not hold all values of its old one.
     Narrowed {
@@ -133,8 +125,7 @@ pub enum CatalogError {
         /// The names of the changed settings, separated by commas.
         settings: String,
     },
-    /// Like [`Self::SettingsChanged`], for several views at once. Internal to the host.
-    #[doc(hidden)]
+    /// Like [`Self::SettingsChanged`], for several views at once.
     SettingsChangedInViews {
         /// The names of the views.
         views: Vec<String>,
@@ -144,8 +135,6 @@ pub enum CatalogError {
         settings: String,
     },
     /// Changed settings that may select another target, in which the snapshot would refuse any rows.
-    /// Internal to the host.
-    #[doc(hidden)]
     TargetMayDiffer(Box<CatalogError>),
     /// The target's rows were written by a component with a different name or guarantee.
     OtherComponent {
@@ -237,14 +226,11 @@ pub enum CatalogError {
     GoesOn(String),
     /// The query's text is unchanged, but its names resolve to different objects. Carries the full
     /// names of those objects.
-    #[doc(hidden)]
     OtherInputs(String),
     /// The checkpoint marks the target as shared with other writers, but the configuration does
     /// not.
-    #[doc(hidden)]
     SharedTarget,
     /// The checkpoint was written from another Materialize environment.
-    #[doc(hidden)]
     OtherEnvironment {
         /// The environment id that the checkpoint records.
         then: String,
@@ -254,8 +240,7 @@ pub enum CatalogError {
 }
 
 impl CatalogError {
-    /// Returns whether retrying the lookup shortly may succeed. Internal to the host.
-    #[doc(hidden)]
+    /// Returns whether retrying the lookup shortly may succeed.
     pub fn is_temporary(&self) -> bool {
         matches!(
             self,

@@ -58,8 +58,7 @@ fn replacement(object: &str, from: &str, to: &str) -> Message {
 }
 
 impl CatalogError {
-    /// Returns the problem and its remedy. Internal.
-    #[doc(hidden)]
+    /// Returns the problem and its remedy.
     pub fn message(&self) -> Message {
         // The text contains names chosen by anyone who can create objects in Materialize, so no
         // part of it may be treated as a suggested command.
@@ -355,8 +354,7 @@ impl CatalogError {
     }
 
     /// Returns the message of [`Self::Unknown`] without its remedy, for a caller that has a more
-    /// specific remedy. Internal.
-    #[doc(hidden)]
+    /// specific remedy.
     pub fn unknown(name: &str) -> Message {
         Message::new(format!(
             "there is no object {name:?} in Materialize, or it is not visible to this user"

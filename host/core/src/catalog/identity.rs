@@ -40,7 +40,6 @@ pub enum Change {
     SnapshotAsked,
     /// The server runs a different release of Materialize, which may print the view's keys
     /// differently.
-    #[doc(hidden)]
     Respelled,
     /// Another view of a leased sink was added again, and its deletes may remove this view's records.
     OtherViewReturned,
@@ -58,7 +57,6 @@ pub enum Change {
     },
     /// The configured name now refers to a different object. The sink receives only the rows that
     /// differ between the old and the new object.
-    #[doc(hidden)]
     Swapped {
         /// A description of the change, for messages.
         difference: String,

@@ -144,7 +144,6 @@ fn intersect(mut all: impl Iterator<Item = Option<Frontiers>>) -> Option<Frontie
 impl Object {
     /// Returns whether this is a plain view or a query. Such an object has no storage, so each
     /// subscription computes it anew unless it has an index.
-    #[doc(hidden)]
     pub fn is_computed(&self) -> bool {
         self.shard.as_deref().is_some_and(is_computed)
     }
@@ -179,7 +178,6 @@ impl From<&Object> for HoldTarget {
     }
 }
 
-#[doc(hidden)]
 impl ResolvedObject {
     /// Returns a digest of the query `sql` and this object's inputs. A query has no storage shard,
     /// so the digest is used in place of a shard id.

@@ -78,8 +78,7 @@ impl BatchLookUp {
     }
 
     /// Returns the SQL of the steps after [`Self::query`], as far as it is known in advance.
-    /// Assumes that the lookup fails for none of the objects. Internal to the host.
-    #[doc(hidden)]
+    /// Assumes that the lookup fails for none of the objects.
     pub fn next_queries(&self) -> Vec<String> {
         let Step::Details(at) = self.step else {
             return Vec::new();
@@ -97,8 +96,7 @@ impl BatchLookUp {
     }
 
     /// Returns whether an error from running [`Self::query`] affects only one name. If so, the
-    /// caller continues by passing an empty table to [`Self::handle`]. Internal to the host.
-    #[doc(hidden)]
+    /// caller continues by passing an empty table to [`Self::handle`].
     pub fn handle_error(&mut self, error: &ServerError) -> bool {
         match &mut self.step {
             Step::Query(_, query) => query.handle_error(error),
@@ -326,8 +324,7 @@ impl LookUp {
             .map(|found| found.object))
     }
 
-    /// Like [`Self::answer`], with all that the lookup has found. Internal.
-    #[doc(hidden)]
+    /// Like [`Self::answer`], with all that the lookup has found.
     pub fn handle(&mut self, table: &Table, cluster: &str) -> Option<LookUpResult> {
         let results = self.batch.handle(table, cluster);
         if let Some(Ok(found)) = self.batch.results.first() {

@@ -66,7 +66,7 @@ impl SearchPath {
     }
 }
 
-/// The configured source of a view: an object name or a query. Internal to the host.
+/// The configured source of a view: an object name or a query.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ObjectRef {
     /// The name of a catalog item.
@@ -140,8 +140,6 @@ pub struct ObjectName {
 
 impl ObjectName {
     /// Sets whether the lookup of this name resolves the element types of lists, maps and records.
-    /// Internal to the host.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_element_types(mut self, are_needed: bool) -> Self {
         self.needs_element_types = are_needed;
@@ -150,8 +148,7 @@ impl ObjectName {
 
     /// Reuses `found`, the result of an earlier lookup, as the result for this name. Returns `None`
     /// if `found` is a different object or query, if it lacks needed element types, or if its
-    /// frontiers cannot be predicted from the clock. Internal to the host.
-    #[doc(hidden)]
+    /// frontiers cannot be predicted from the clock.
     pub fn reuse(&self, found: &ResolvedObject) -> Option<ResolvedObject> {
         let lacks_types = self.needs_element_types && found.object.element_types_query().is_some();
         let is_same = match &self.query {
@@ -254,8 +251,7 @@ fn array_elements(array: &str) -> Vec<String> {
 }
 
 /// Returns whether any of the patterns allows the object. A pattern is a full name in which `*`
-/// matches any part, or `*` alone, which matches everything. Internal to the host.
-#[doc(hidden)]
+/// matches any part, or `*` alone, which matches everything.
 pub fn is_allowed(patterns: &[String], full_name: Option<&[String; 3]>) -> bool {
     patterns.iter().any(|pattern| {
         pattern == "*"

@@ -36,12 +36,9 @@ pub struct ResolvedObject {
     pub kind: String,
     /// The object's refresh schedule.
     pub refresh: Refresh,
-    /// The id of the Materialize environment in which the object was found. Internal to the host.
-    #[doc(hidden)]
+    /// The id of the Materialize environment in which the object was found.
     pub environment: Option<String>,
-    /// The [release](crate::spelling::release) of the server that answered the lookup. Internal to
-    /// the host.
-    #[doc(hidden)]
+    /// The [release](crate::spelling::release) of the server that answered the lookup.
     pub release: Option<u32>,
     /// The unique keys that Materialize's optimizer has proved, each as column positions.
     keys: Vec<Vec<usize>>,
@@ -73,8 +70,7 @@ impl ResolvedObject {
     }
 
     /// Returns whether the object's frontiers advance with the wall clock, so that they can be
-    /// predicted from an earlier lookup. Internal to the host.
-    #[doc(hidden)]
+    /// predicted from an earlier lookup.
     pub fn follows_clock(&self) -> bool {
         let write = self.object.frontiers.map(|frontiers| frontiers.write);
         write.is_some_and(|write| write != 0 && write != CLOSED)
@@ -84,8 +80,7 @@ impl ResolvedObject {
 
     /// Returns whether a new connection has the same Materialize environment and release as the
     /// connection that looked this object up. The same address can lead to a different environment,
-    /// where the same catalog ids refer to other objects. Internal to the host.
-    #[doc(hidden)]
+    /// where the same catalog ids refer to other objects.
     pub fn is_from_server(&self, environment: &Table, release: Option<u32>) -> bool {
         self.environment.is_some()
             && self.environment.as_deref() == environment.text(0, 0)
@@ -93,7 +88,6 @@ impl ResolvedObject {
     }
 
     /// Creates an object whose details have yet to be looked up.
-    #[doc(hidden)]
     pub fn named_only(id: String, full_name: [String; 3], kind: String) -> Self {
         let object = Object {
             id,
@@ -174,15 +168,13 @@ impl ResolvedObject {
         self.keys.iter().any(|key| key.iter().all(is_included))
     }
 
-    /// Returns whether Materialize has proved that the object has at most one row. Internal.
-    #[doc(hidden)]
+    /// Returns whether Materialize has proved that the object has at most one row.
     pub fn has_at_most_one_row(&self) -> bool {
         self.keys.iter().any(Vec::is_empty)
     }
 
     /// Returns the key of a sink that is given none. For an object with at most one row, that is the
-    /// constant key if the sink accepts it. Otherwise it is [`Self::proved_key`]. Internal.
-    #[doc(hidden)]
+    /// constant key if the sink accepts it. Otherwise it is [`Self::proved_key`].
     pub fn inferred_key(&self) -> Option<Vec<String>> {
         if self.takes_constant_key && self.has_at_most_one_row() {
             return Some(vec![SINGLETON_KEY.into()]);

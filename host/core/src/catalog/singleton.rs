@@ -42,8 +42,7 @@ impl Object {
         key == [SINGLETON_KEY] && self.column_position(SINGLETON_KEY).is_none()
     }
 
-    /// Returns this object with the columns that a sink with this `key` reads. Internal.
-    #[doc(hidden)]
+    /// Returns this object with the columns that a sink with this `key` reads.
     pub fn with_key_column(&self, key: &[String]) -> Cow<'_, Self> {
         let mut object = Cow::Borrowed(self);
         if self.lacks_constant(key) {
@@ -57,8 +56,7 @@ impl Object {
         object
     }
 
-    /// Returns the SQL of the relation that has the columns of [`Self::with_key_column`]. Internal.
-    #[doc(hidden)]
+    /// Returns the SQL of the relation that has the columns of [`Self::with_key_column`].
     pub fn relation(&self, key: &[String]) -> String {
         let relation = by_id(&self.id, &self.full_name);
         if !self.lacks_constant(key) {

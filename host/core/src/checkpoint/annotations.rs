@@ -24,7 +24,6 @@ use crate::view_identity::ViewIdentity;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[doc(hidden)]
 pub struct Annotations {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) owner: Option<Owner>,
@@ -106,7 +105,6 @@ pub struct Annotations {
 }
 
 /// A range of timestamps for which the sink did not receive the individual changes.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]

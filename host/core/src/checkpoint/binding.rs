@@ -1,5 +1,5 @@
 //! The data that a worker or operator command records when it claims a checkpoint. The next run
-//! uses this data to recognize the same sink. Internal to the host; not a stable API.
+//! uses this data to recognize the same sink.
 
 use std::collections::BTreeMap;
 

@@ -14,8 +14,7 @@ pub(super) fn digest(value: &Value) -> String {
     hex::encode(&Sha256::digest(canonical)[..8])
 }
 
-/// Returns `url` without its credentials and trailing slashes. Internal to the host.
-#[doc(hidden)]
+/// Returns `url` without its credentials and trailing slashes.
 pub fn address(url: &str) -> String {
     let (scheme, rest) = url.split_once("://").unwrap_or(("", url));
     let authority = rest.find(['/', '?']).unwrap_or(rest.len());

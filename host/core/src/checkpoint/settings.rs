@@ -101,8 +101,7 @@ impl StoredSettings {
 
     /// Adds the settings that identify a leased sink's target to the tracked settings. A leased
     /// sink stores its checkpoint outside the target, so a change of target would otherwise go
-    /// unnoticed. `connections` maps setting names to database addresses. Internal to the host.
-    #[doc(hidden)]
+    /// unnoticed. `connections` maps setting names to database addresses.
     pub fn bind_to_target(&mut self, connections: BTreeMap<String, String>) {
         let locating = BTreeMap::from_iter(self.locating());
         self.target = Some(digest(&json!([connections, locating])));
@@ -165,16 +164,13 @@ impl StoredSettings {
         settings.filter_map(entry).collect()
     }
 
-    /// Returns a digest of all numeric settings that differ from their defaults. Internal to the
-    /// host.
-    #[doc(hidden)]
+    /// Returns a digest of all numeric settings that differ from their defaults.
     pub fn numbers_digest(&self) -> String {
         digest(&json!(self.number_digests()))
     }
 
     /// Returns the names of the numeric settings that have changed since `checkpoint` was written.
-    /// Such a change may point a leased sink at a different target. Internal to the host.
-    #[doc(hidden)]
+    /// Such a change may point a leased sink at a different target.
     pub fn changed_numbers(&self, checkpoint: &str) -> Vec<String> {
         match (
             Checkpoint::annotations_in(checkpoint).numbers,
@@ -186,16 +182,13 @@ impl StoredSettings {
     }
 
     /// Returns the attributes whose stored embeddings were not computed by the configured endpoint.
-    /// Internal to the host.
-    #[doc(hidden)]
     pub fn changed_endpoints(&self, checkpoint: &str) -> Vec<String> {
         self.endpoints
             .changed(&Checkpoint::annotations_in(checkpoint).endpoints)
     }
 
     /// Records that the boolean `setting` is enabled. Checkpoints then track it, so enabling or
-    /// disabling it requires a new snapshot. Internal to the host.
-    #[doc(hidden)]
+    /// disabling it requires a new snapshot.
     pub fn bind_flag(&mut self, setting: &str) {
         self.bound
             .insert(format!("{FULL_NAME}{setting}"), digest(&true.into()));
@@ -213,9 +206,7 @@ impl StoredSettings {
     }
 
     /// Returns a digest of the tracked setting paths, or `None` if there are none. Two
-    /// `StoredSettings` can be compared only if this digest is the same for both. Internal to the
-    /// host.
-    #[doc(hidden)]
+    /// `StoredSettings` can be compared only if this digest is the same for both.
     pub fn paths_digest(&self) -> Option<String> {
         (!self.paths.is_empty()).then(|| digest(&json!(self.paths)))
     }

@@ -1,5 +1,4 @@
-//! Tracks which stored dead letters are live, as opposed to duplicated or superseded. Internal to
-//! the host; not a stable API.
+//! Tracks which stored dead letters are live, as opposed to duplicated or superseded.
 //!
 //! A retried write rejects the same rows again under the same ids. A repeated snapshot, or another
 //! read of a duplicated key, rejects them under new ids. Each row is listed, and counts towards the

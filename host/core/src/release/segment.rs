@@ -27,7 +27,6 @@ pub struct Segment {
 
 impl Segment {
     /// Creates a segment for a chunk that was never buffered. Such a segment has no unique id.
-    #[doc(hidden)]
     pub fn alone(chunk: Arc<Chunk>) -> Self {
         Self {
             id: SegmentId::MAX,

@@ -76,8 +76,7 @@ impl Pacing {
 
 impl Scan {
     /// Enables pacing: `fit` then limits each SUBSCRIBE so that its result fits into
-    /// `budget`. Internal.
-    #[doc(hidden)]
+    /// `budget`.
     pub fn pace(
         &mut self,
         budget: MemoryBudget,

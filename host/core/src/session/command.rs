@@ -59,28 +59,22 @@ pub enum Event {
     SpillFailed(String),
     /// The response to [`Command::DeadLetter`]. After an error, no later frontier may be committed.
     DeadLettered(Result<(), String>),
-    /// A report from the driver about the state of the ledger. Internal.
-    #[doc(hidden)]
+    /// A report from the driver about the state of the ledger.
     Ledger(ledger::Report),
     /// The response to the [`Command::SumLedger`] with this id: the ledger's sums per hash bucket,
-    /// or the reason why they are unavailable. Internal.
-    #[doc(hidden)]
+    /// or the reason why they are unavailable.
     LedgerSummed(u64, Result<ledger::BucketSums, String>),
     /// The owner and binding to record in the checkpoint when the session next claims an epoch.
     /// `Ok` is sent just before a successful [`Self::SinkOpened`]. `Err` can replace the result of
-    /// any sink call, and ends the session. Internal.
-    #[doc(hidden)]
+    /// any sink call, and ends the session.
     State(Result<crate::owner::Claim, SessionError>),
     /// The response to [`Command::WatchNames`], sent again after each change. Lists the objects
-    /// that currently have the watched names, omitting tables that have gained a column. Internal.
-    #[doc(hidden)]
+    /// that currently have the watched names, omitting tables that have gained a column.
     Names(Arc<Names>),
     /// The writer for which this worker stands by is at work, although its checkpoint is unchanged.
-    /// Sent just before [`Self::SinkOpened`]. Internal.
-    #[doc(hidden)]
+    /// Sent just before [`Self::SinkOpened`].
     ClaimRenewed,
-    /// Another writer has replaced the checkpoint while a write waits for its retry. Internal.
-    #[doc(hidden)]
+    /// Another writer has replaced the checkpoint while a write waits for its retry.
     ClaimReplaced,
     /// The time returned by `Session::poll_timeout` has been reached.
     Timeout,
@@ -141,23 +135,17 @@ pub enum Command {
     },
     /// Have the sink write a batch and replace the checkpoint.
     Write(Box<Write>),
-    /// Like [`Command::Write`], but also record the batch in the ledger. Internal.
-    #[doc(hidden)]
+    /// Like [`Command::Write`], but also record the batch in the ledger.
     WriteWithLedger(Box<Write>, ledger::Plan),
     /// Sum the ledger's row digests per hash bucket, for comparison with the server's sums. The
-    /// driver may run this in the same queue as the sink's calls. Internal.
-    #[doc(hidden)]
+    /// driver may run this in the same queue as the sink's calls.
     SumLedger(ledger::SumRequest),
     /// Watch exactly these object names for changes, and report them with [`Event::Names`].
-    /// Internal.
-    #[doc(hidden)]
     WatchNames(WatchedNames),
     /// Reserve a part of the memory budget for a connection, and then call
-    /// `Session::handle_reserved`. Internal.
-    #[doc(hidden)]
+    /// `Session::handle_reserved`.
     Reserve(usize, Demand),
-    /// Release the reservation of a connection, or stop waiting for it. Internal.
-    #[doc(hidden)]
+    /// Release the reservation of a connection, or stop waiting for it.
     Release(usize),
     /// The response to [`Event::RowsWanted`].
     Rows(StreamedRows),
@@ -184,8 +172,7 @@ pub enum Command {
     /// which may delete the spilled segments that contain the rows.
     DeadLetter(Box<DeadLetter>),
     /// Remove the dead letters of these resolved key violations, and respond with
-    /// [`Event::DeadLettered`]. Runs in the disk's queue. Internal.
-    #[doc(hidden)]
+    /// [`Event::DeadLettered`]. Runs in the disk's queue.
     ClearViolations(ResolvedViolations),
     /// Report a notice in logs and metrics.
     Tell(Notice),
@@ -217,8 +204,7 @@ pub enum CatalogResponse {
     Polled(Arc<BTreeMap<String, Frontiers>>, Arc<Names>),
 }
 
-/// The catalog entries whose changes the driver reports to a session. Internal.
-#[doc(hidden)]
+/// The catalog entries whose changes the driver reports to a session.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct WatchedNames {
     pub names: Vec<[String; 3]>,
@@ -321,19 +307,16 @@ pub enum Notice {
         key: Vec<String>,
     },
     /// Materialize has not proved the configured key unique, so the session watches it for
-    /// duplicates. Internal.
-    #[doc(hidden)]
+    /// duplicates.
     KeyWatched { object: String, key: Vec<String> },
-    /// The configured key has or may have duplicates, and Materialize has proved another. Internal.
-    #[doc(hidden)]
+    /// The configured key has or may have duplicates, and Materialize has proved another.
     OtherKeyProved {
         object: String,
         key: Vec<String>,
         proved: Vec<String>,
     },
     /// A warning that some columns are delivered as text, or might be NULL although the sink
-    /// declares them non-null. Internal.
-    #[doc(hidden)]
+    /// declares them non-null.
     TextValues { object: String, warning: String },
     /// The object retains too little history, so the host keeps its history readable with an open
     /// transaction (a hold) while it runs.
@@ -350,11 +333,8 @@ pub enum Notice {
     },
     /// Everything is committed and the objects can never change. The session now only watches for
     /// other objects to take their names.
-    #[doc(hidden)]
     AwaitingReplacement,
     /// Some duplicated keys got no dead letter, because the limit on such dead letters was reached.
-    /// Internal.
-    #[doc(hidden)]
     UnlistedDuplicates { object: String, keys: u64 },
     /// Evaluating the object produced an error. The object is read again once it is healthy.
     ViewFailed {
@@ -376,52 +356,40 @@ pub enum Notice {
         policy: OnHistoryLoss,
     },
     /// The history since the last commit is gone, so the sink gets a resync: the difference between
-    /// the view and the ledger. Internal.
-    #[doc(hidden)]
+    /// the view and the ledger.
     Resyncing {
         /// The name of the Materialize object.
         object: String,
     },
-    /// A resync is impossible, so the object gets a snapshot. Internal.
-    #[doc(hidden)]
+    /// A resync is impossible, so the object gets a snapshot.
     SnapshotInstead {
         /// The name of the Materialize object.
         object: String,
     },
-    /// The session has chosen how to split or filter the read of a large view. Internal.
-    #[doc(hidden)]
+    /// The session has chosen how to split or filter the read of a large view.
     ReadPlanned { object: String, plan: ReadPlan },
-    /// A resync or snapshot has closed a gap in the delivered changes. Internal.
-    #[doc(hidden)]
+    /// A resync or snapshot has closed a gap in the delivered changes.
     GapClosed(Gap),
     /// The most recent delivery gap from before this worker took over, as recorded in the
-    /// checkpoint. Internal.
-    #[doc(hidden)]
+    /// checkpoint.
     EarlierGap(Gap),
-    /// The ledger is missing, unavailable or out of step with the target. Internal.
-    #[doc(hidden)]
+    /// The ledger is missing, unavailable or out of step with the target.
     LedgerInvalid(ledger::Status),
-    /// All views are read to rebuild the ledger. Internal.
-    #[doc(hidden)]
+    /// All views are read to rebuild the ledger.
     RebuildingLedger,
     /// A snapshot replaces the lost ledger of a shared target, because a put may have been refused.
     PuttingRowsAgain,
-    /// The ledger was rebuilt and matches the target again. Internal.
-    #[doc(hidden)]
+    /// The ledger was rebuilt and matches the target again.
     LedgerRebuilt,
-    /// An event sink has found no checkpoint. Internal.
-    #[doc(hidden)]
+    /// An event sink has found no checkpoint.
     StartingAfresh,
-    /// An earlier worker has announced the first snapshot, but there is no ledger. Internal.
-    #[doc(hidden)]
+    /// An earlier worker has announced the first snapshot, but there is no ledger.
     FirstSnapshotForgotten,
     /// A read starts without a memory reservation, because its history could expire while it waits
-    /// in the queue. Internal.
-    #[doc(hidden)]
+    /// in the queue.
     QueueSkipped,
     /// A read has kept its memory reservation beyond the time limit, and no longer counts against
-    /// the memory budget. Internal.
-    #[doc(hidden)]
+    /// the memory budget.
     ReservationExpired,
     /// How long the sink could be stopped and still resume from its last commit.
     Margin {
@@ -521,8 +489,7 @@ pub enum Notice {
     },
 }
 
-/// How a large view is read. Internal.
-#[doc(hidden)]
+/// How a large view is read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ReadPlan {
     /// A resync reads only the hash buckets in which the view differs from the ledger. `differing`

@@ -42,8 +42,7 @@ pub enum SessionError {
     /// The first attempt to connect to Materialize failed.
     Unreachable(ServerError),
     /// A view produced an evaluation error in a run-once session, which does not wait for the view
-    /// to recover. Internal.
-    #[doc(hidden)]
+    /// to recover.
     ViewBroken(ServerError),
     /// The object cannot be subscribed to, or has changed in a way that is not allowed.
     #[error(transparent)]
@@ -96,7 +95,6 @@ pub enum SessionError {
         committed: Option<Frontier>,
     },
     /// The target has asked a run-once session to wait for longer than such a session does.
-    #[doc(hidden)]
     QuotaUsedUp {
         /// The failure that asked for the wait.
         last: Box<SessionError>,
@@ -125,10 +123,8 @@ pub enum SessionError {
     TooManyDuplicates(String),
     /// Like [`Self::TooManyDuplicates`], but the session rereads the object until enough duplicates
     /// are gone.
-    #[doc(hidden)]
     AwaitingUniqueKeys(String),
     /// A key was reported as duplicated, but the query for its rows did not find them.
-    #[doc(hidden)]
     DuplicateNotFound(String),
     /// The named object was refreshed while its snapshot started, so the snapshot must restart.
     Refreshed(String),
@@ -136,7 +132,6 @@ pub enum SessionError {
     /// duplicated. The snapshot restarts, and this time its rows are counted first.
     Recount(String),
     /// An event sink has missed changes, and has no valid ledger from which to compute them.
-    #[doc(hidden)]
     NoLedger {
         /// The name of the Materialize object.
         object: String,
@@ -144,16 +139,13 @@ pub enum SessionError {
         cause: GapCause,
     },
     /// The ledger cannot be used. The message includes the remedy.
-    #[doc(hidden)]
     Ledger(String),
     /// An event sink has no checkpoint, although its ledger shows that it has sent events.
-    #[doc(hidden)]
     CheckpointMissing,
     /// The ledger at the given location belongs to another sink.
     ForeignState(String),
     /// The command's flags select other rows or another destination than the checkpoint records.
     /// Continuing would take changes from the sink's earlier command, or delete its rows.
-    #[doc(hidden)]
     CommandLineChanged {
         /// The id that both commands have.
         sink_id: String,
@@ -161,7 +153,6 @@ pub enum SessionError {
         change: String,
     },
     /// A new sink differs from a sink on this machine only in the query of its URL, or in its first view.
-    #[doc(hidden)]
     UrlQueryChanged {
         /// The id that the command has derived.
         sink_id: String,
@@ -169,10 +160,8 @@ pub enum SessionError {
         earlier_flags: String,
     },
     /// The store of dead letters cannot be used, and a retry would not help.
-    #[doc(hidden)]
     DeadLetterStore(String),
     /// A snapshot could delete rows that other writers have stored in the target.
-    #[doc(hidden)]
     OtherRows(Box<mz_sink_message::Message>),
     /// The driver sent an event that is invalid in the session's current state.
     Unexpected {
@@ -286,7 +275,6 @@ impl SessionError {
     }
 
     /// Returns the delay that the sink has asked for before a retry.
-    #[doc(hidden)]
     pub fn retry_after(&self) -> Option<Duration> {
         let (Self::SinkRetryable(call) | Self::SinkUnknown(call)) = self else {
             return None;
@@ -295,8 +283,7 @@ impl SessionError {
     }
 
     /// Returns [`Self::QuotaUsedUp`] if the sink has asked for so long a wait that a process which is
-    /// meant to end should leave the rest to its next run. Internal.
-    #[doc(hidden)]
+    /// meant to end should leave the rest to its next run.
     pub fn as_used_up_quota(&self) -> Option<Self> {
         const MAX_WAIT: Duration = Duration::from_secs(15 * 60);
         let wait = self.retry_after()?;
@@ -305,8 +292,7 @@ impl SessionError {
     }
 
     /// Adds a hint that names `relation` (in SQL syntax) if this is an evaluation error from
-    /// reading it. Internal.
-    #[doc(hidden)]
+    /// reading it.
     #[must_use]
     pub fn in_relation(mut self, relation: &str) -> Self {
         if let Self::Server { error, .. } = &mut self {

@@ -86,8 +86,7 @@ impl SessionError {
         self.cause_message().to_string()
     }
 
-    /// Returns [`Self::cause`] as a structured [`Message`]. Internal.
-    #[doc(hidden)]
+    /// Returns [`Self::cause`] as a structured [`Message`].
     pub fn cause_message(&self) -> Message {
         match self {
             Self::Server { class, error } => server_message(summary(*class), error),
@@ -95,8 +94,7 @@ impl SessionError {
         }
     }
 
-    /// Returns the problem and its remedy. Internal.
-    #[doc(hidden)]
+    /// Returns the problem and its remedy.
     #[allow(clippy::disallowed_methods, reason = "released `SessionError`")]
     pub fn message(&self) -> Message {
         match self {

@@ -107,8 +107,6 @@ impl Session {
     }
 
     /// Sets the views with which the sink was last claimed, as far as the host has recorded them.
-    /// Internal.
-    #[doc(hidden)]
     pub fn set_claimed_views(&mut self, views: Vec<View>) {
         self.first_open = FirstOpen::Pending(views);
     }

@@ -22,7 +22,6 @@
 mod command;
 pub(crate) mod config;
 mod connection;
-#[doc(hidden)]
 pub mod context;
 mod end;
 mod error;
@@ -49,13 +48,11 @@ pub use command::{
     CatalogRequest, CatalogResponse, Command, DeadLetter, Event, Notice, Outcome, SourceCommand,
     SourceEvent, StreamedRows, Write,
 };
-#[doc(hidden)]
 pub use command::{ReadPlan, WatchedNames};
 pub use config::{
     KeyCheck, Now, OnFailure, OnHistoryLoss, OnKeyViolation, OnViewError, SessionConfig, ViewConfig,
 };
 pub use error::{FailedCall, SessionError};
-#[doc(hidden)]
 pub use subscription::ViewReader;
 
 use crate::batch::SinkError;
@@ -131,8 +128,7 @@ impl Session {
         Self::with_spec(spec, config, RunContext::default(), seed)
     }
 
-    /// Creates a session from a full [`SinkSpec`]. Internal.
-    #[doc(hidden)]
+    /// Creates a session from a full [`SinkSpec`].
     pub fn with_spec(
         spec: SinkSpec,
         mut config: SessionConfig,
@@ -194,8 +190,7 @@ impl Session {
     }
 
     /// Returns the statements that are expected to follow a connection's current
-    /// [`SourceCommand::Run`], so that the driver can pipeline them. Internal.
-    #[doc(hidden)]
+    /// [`SourceCommand::Run`], so that the driver can pipeline them.
     pub fn next_statements(&self, connection: usize) -> Vec<String> {
         self.reader.next_statements(connection)
     }

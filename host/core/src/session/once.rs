@@ -9,8 +9,7 @@ use crate::hold;
 
 impl Session {
     /// Makes a run-once session also wait until its history hold covers the committed frontier, so
-    /// that a comparison or a repair can read at that frontier afterwards. Internal.
-    #[doc(hidden)]
+    /// that a comparison or a repair can read at that frontier afterwards.
     pub fn finish_within_hold(&mut self) {
         self.finishes_within_hold = true;
     }

@@ -34,7 +34,6 @@ impl Session {
 }
 
 /// Internal methods for this workspace's driver.
-#[doc(hidden)]
 impl Session {
     /// Returns whether a sink call is running or is waiting to be retried.
     pub fn is_writing(&self) -> bool {
@@ -78,12 +77,12 @@ impl Session {
     }
 
     /// Supplies the result of a recent catalog lookup, which replaces the session's first lookup.
-    /// `objects` must have one entry for each view, or be empty. Internal.
+    /// `objects` must have one entry for each view, or be empty.
     pub fn set_prefetched(&mut self, objects: Vec<ResolvedObject>) {
         self.reader.set_prefetched(objects);
     }
 
-    /// Returns the catalog object of each view, as of the last lookup. Internal.
+    /// Returns the catalog object of each view, as of the last lookup.
     pub fn objects(&self) -> &[ResolvedObject] {
         self.reader.objects()
     }
@@ -94,14 +93,13 @@ impl Session {
     }
 
     /// Records the Materialize [release](crate::spelling::release) that a new connection reported.
-    /// Internal.
     pub fn set_release(&mut self, release: Option<u32>) {
         self.reader.release = release.or(self.reader.release);
     }
 
     /// Returns the Materialize environment and objects for which the sink is being opened. When the
     /// sink is opened for a claim, they come from the latest catalog lookup. When it is reopened
-    /// during a write, they are the ones recorded at the last claim. Internal.
+    /// during a write, they are the ones recorded at the last claim.
     pub fn origin(&self) -> Origin {
         if self.writer.is_opening_to_claim() {
             Origin::of(self.reader.objects())

@@ -40,8 +40,7 @@ impl IdleSlots {
 impl Session {
     /// Shifts each commit without rows by up to a second, so that the sinks of one process do not
     /// all commit at the moment when Materialize advances its frontiers. `seed` must differ between
-    /// the sinks. Internal.
-    #[doc(hidden)]
+    /// the sinks.
     pub fn spread_idle_commits(&mut self, seed: u64) {
         let period = self.config.idle_interval().min(SOURCE_TICK);
         self.idle_slots = Some(IdleSlots {

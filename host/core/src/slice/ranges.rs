@@ -1,4 +1,4 @@
-//! Divides a snapshot by ranges of its first column. Internal to the host; not a stable API.
+//! Divides a snapshot by ranges of its first column.
 //!
 //! ```text
 //!   ordered sample ──> bounds ──EXPLAIN FILTER PUSHDOWN──> ranges, if storage skips enough

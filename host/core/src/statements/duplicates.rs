@@ -48,7 +48,6 @@ pub fn rows_by_key(
 }
 
 /// Returns a predicate that is true if `columns` equal one of `keys`.
-#[doc(hidden)]
 pub fn has_key(columns: &[String], keys: &[Vec<Option<String>>]) -> String {
     let equals = |(column, value): (&String, &Option<String>)| match value {
         None => format!("{} IS NULL", identifier(column)),

@@ -184,11 +184,10 @@ pub(crate) async fn estimate<S: Source>(
 }
 
 /// Runs the planner's queries to split a snapshot into key ranges. Returns `None` if slicing by
-/// hash is as good. Internal.
+/// hash is as good.
 ///
 /// # Errors
 /// Returns the server's error, which may quote a key.
-#[doc(hidden)]
 pub async fn plan_ranges<S: Source>(
     source: &mut S,
     planner: Option<RangePlanner>,

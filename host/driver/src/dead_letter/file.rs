@@ -42,8 +42,7 @@ pub enum LetterFileError {
 }
 
 impl LetterFileError {
-    /// Returns the error message with its remedy. Internal.
-    #[doc(hidden)]
+    /// Returns the error message with its remedy.
     pub fn message(&self) -> Message {
         match self {
             Self::Io { path, what, error } => {

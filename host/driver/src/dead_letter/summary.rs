@@ -16,8 +16,7 @@ use crate::mutex::lock;
 const MAX_LINES: u64 = 10;
 const WINDOW: Duration = Duration::from_secs(60);
 
-/// Logs the first rejected rows of each minute, and sums up the others. Internal.
-#[doc(hidden)]
+/// Logs the first rejected rows of each minute, and sums up the others.
 #[derive(Debug)]
 pub struct RejectionLog {
     pub log: LogDeadLetters,
@@ -33,7 +32,6 @@ struct Window {
     summarized_at: Option<Instant>,
 }
 
-#[doc(hidden)]
 impl RejectionLog {
     pub fn new(log: LogDeadLetters) -> Self {
         let window = Mutex::default();

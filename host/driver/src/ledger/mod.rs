@@ -1,5 +1,5 @@
 //! Stores the [ledger](mz_sink_core::ledger), the record of delivered rows. The module `delivery`
-//! updates it before and after each of the sink's writes. Internal to the host; not a stable API.
+//! updates it before and after each of the sink's writes.
 //!
 //! ```text
 //!   take over ──> record the batch ──> (the sink writes) ──> confirm, merge

@@ -19,7 +19,6 @@ const MAX_MESSAGE_BYTES: usize = 160;
 
 /// An entry in a sink's list of recent events, such as a start, a snapshot or a retry.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct SinkEvent {
     /// When the event last occurred, in milliseconds since the Unix epoch.
     pub time: u64,
@@ -54,25 +53,21 @@ impl Progress {
     }
 
     /// Returns the recent events, oldest first.
-    #[doc(hidden)]
     pub fn events(&self) -> Vec<SinkEvent> {
         lock(&self.events).iter().cloned().collect()
     }
 
     /// Adds an event. Everybody who can see the sink can read the message.
-    #[doc(hidden)]
     pub fn record_event(&self, kind: &'static str, message: impl Into<Cow<'static, str>>) {
         self.add_event(kind, false, message.into());
     }
 
     /// Adds an event that may need attention.
-    #[doc(hidden)]
     pub fn record_warning(&self, kind: &'static str, message: impl Into<Cow<'static, str>>) {
         self.add_event(kind, true, message.into());
     }
 
     /// Adds an event for an activity in which no worker runs, such as paused or failed.
-    #[doc(hidden)]
     pub fn record_activity(&self, activity: Activity) {
         let kind = activity.name();
         let code = self.last_error().map(|error| format!(" ({})", error.code));

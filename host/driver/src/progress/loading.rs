@@ -34,7 +34,6 @@ impl Delivery {
 
 impl Progress {
     /// Like [`Self::loading`], but also covers a long write whose rows a failure would send again.
-    #[doc(hidden)]
     pub fn sending(&self) -> Option<SnapshotProgress> {
         (self.loading()).or_else(|| lock(&self.pulled).as_ref()?.shown())
     }

@@ -25,10 +25,8 @@ use mz_sink_message::excerpt::{MAX_MESSAGE, excerpt};
 use tokio::time::Instant;
 
 pub use course::LastError;
-#[doc(hidden)]
 pub use events::SinkEvent;
 pub use loading::SnapshotProgress;
-#[doc(hidden)]
 pub use staleness::{Staleness, StoppedSource, clock_skew};
 pub use times::Distribution;
 
@@ -228,14 +226,12 @@ impl Progress {
     }
 
     /// Returns the most recent history gap from which the sink recovered with a snapshot or a
-    /// resync. Internal.
-    #[doc(hidden)]
+    /// resync.
     pub fn last_gap(&self) -> Option<Gap> {
         lock(&self.state).last_gap.clone()
     }
 
-    /// Returns the number of history gaps that were closed with a snapshot or a resync. Internal.
-    #[doc(hidden)]
+    /// Returns the number of history gaps that were closed with a snapshot or a resync.
     pub fn gaps(&self) -> u64 {
         lock(&self.state).gaps
     }
@@ -253,7 +249,6 @@ impl Progress {
         })
     }
 
-    #[doc(hidden)]
     pub fn set_loading(&self, now: Option<(u64, u64)>) {
         let mut loading = lock(&self.loading);
         let before = *loading;
@@ -286,8 +281,6 @@ impl Progress {
     }
 
     /// Like [`Self::last_error`], but also returns the structured message with its remedy.
-    /// Internal.
-    #[doc(hidden)]
     pub fn last_message(&self) -> Option<(LastError, Message)> {
         lock(&self.state).last_error(Instant::now())
     }
@@ -302,14 +295,12 @@ impl Progress {
         );
     }
 
-    /// Like [`Self::mention`], but takes a structured message. Internal.
-    #[doc(hidden)]
+    /// Like [`Self::mention`], but takes a structured message.
     pub fn mention_message(&self, code: &str, message: Message) {
         lock(&self.state).set_last_error(code, message, Instant::now());
     }
 
     /// Records that a new worker is starting.
-    #[doc(hidden)]
     pub fn begin(&self) {
         let now = Instant::now();
         self.note(&self.last_news, now);
@@ -319,7 +310,6 @@ impl Progress {
     }
 
     /// Records that the worker has ended with `outcome`, and resets its gauges.
-    #[doc(hidden)]
     pub fn end(&self, outcome: &Outcome) {
         self.memory.store(0, Relaxed);
         self.spilled.store(0, Relaxed);
@@ -365,7 +355,6 @@ impl Progress {
     }
 
     /// Updates the counters, the status and the event list for a notice from the session.
-    #[doc(hidden)]
     pub fn told(&self, notice: &Notice) {
         let now = Instant::now();
         self.record_notice(notice);
@@ -406,7 +395,6 @@ impl Progress {
         }
     }
 
-    #[doc(hidden)]
     pub fn set(&self, committed: Option<u64>, read: Option<u64>, memory: u64, spilled: u64) {
         // Keep the previous worker's frontier until a new worker has read the checkpoint.
         if let Some(committed) = committed {

@@ -7,11 +7,9 @@ use tokio::time::Instant;
 use super::{Progress, lock};
 
 /// A guard that marks one read as waiting for the memory budget until it is dropped.
-#[doc(hidden)]
 pub struct QueuedRead(Arc<Progress>);
 
 impl Progress {
-    #[doc(hidden)]
     pub fn queue(self: &Arc<Self>) -> QueuedRead {
         let mut state = lock(&self.state);
         state.queued_reads += 1;

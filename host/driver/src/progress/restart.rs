@@ -18,8 +18,6 @@ impl Progress {
     }
 
     /// Records that the next worker is an automatic restart, not one that an operator requested.
-    /// Internal.
-    #[doc(hidden)]
     pub fn restarts_automatically(&self, follows_permanent_error: bool) {
         let mut state = lock(&self.state);
         state.follows_permanent_error = Some(follows_permanent_error);

@@ -8,7 +8,6 @@ use mz_sink_message::Message;
 use super::{Progress, lock};
 
 /// A source in Materialize that is not running.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoppedSource {
     /// The source's full name, or `None` if the tenant may not see it.
@@ -19,7 +18,6 @@ pub struct StoppedSource {
 
 /// Describes an object whose frontier has stopped advancing. Visible to everyone who can see the
 /// sink.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Staleness {
     /// The object's name.
@@ -47,7 +45,6 @@ fn rounded(time: Duration) -> String {
 }
 
 /// Says that this machine's clock is `skew_ms` ahead of Materialize's.
-#[doc(hidden)]
 pub fn clock_skew(skew_ms: i64) -> Message {
     let time = rounded(Duration::from_millis(skew_ms.unsigned_abs()));
     let direction = if skew_ms > 0 { "ahead of" } else { "behind" };
@@ -77,13 +74,11 @@ impl fmt::Display for Staleness {
 
 impl Progress {
     /// Returns why the sink's data is stale, if the cause is in Materialize.
-    #[doc(hidden)]
     pub fn staleness(&self) -> Option<Staleness> {
         lock(&self.state).staleness.clone()
     }
 
     /// Replaces [`Self::staleness`], and returns the previous value.
-    #[doc(hidden)]
     pub fn set_staleness(&self, staleness: Option<Staleness>) -> Option<Staleness> {
         std::mem::replace(&mut lock(&self.state).staleness, staleness)
     }

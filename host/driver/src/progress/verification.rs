@@ -34,8 +34,7 @@ impl ResultFile {
     }
 }
 
-/// Coordination between a worker and its verification task. Internal.
-#[doc(hidden)]
+/// Coordination between a worker and its verification task.
 impl Progress {
     /// Returns the result of the last comparison of the target with its views, if there is one.
     pub fn verification(&self) -> Option<Arc<Verification>> {

@@ -15,7 +15,7 @@ use crate::names::NameWatch;
 use crate::progress::Progress;
 use crate::shared_catalog::SharedCatalog;
 
-/// The shared services and start-up context that the process provides to a run. Internal.
+/// The shared services and start-up context that the process provides to a run.
 #[derive(Default)]
 pub struct Services {
     /// Keeps the views' history readable. Required if the sink has a hold limit.

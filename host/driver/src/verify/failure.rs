@@ -32,16 +32,14 @@ pub enum VerifyFailure {
     /// The view is no longer readable at this committed frontier, so it cannot be compared with the
     /// target.
     HistoryLost(Frontier),
-    /// The views or a shared target exceed [`super::VerifyLimits::max_view_bytes`]. Internal.
-    #[doc(hidden)]
+    /// The views or a shared target exceed [`super::VerifyLimits::max_view_bytes`].
     TooLarge,
     /// Rows could not be written to or read from temporary files.
     Disk(#[from] io::Error),
 }
 
 impl VerifyFailure {
-    /// Returns the error message with its remedy. Internal.
-    #[doc(hidden)]
+    /// Returns the error message with its remedy.
     pub fn message(&self) -> Message {
         match self {
             Self::Session(error) => error.message(),

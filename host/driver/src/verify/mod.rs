@@ -78,8 +78,7 @@ pub struct VerifyOptions<'a> {
     pub rejected: &'a (dyn Fn() -> Vec<Entry> + Send + Sync),
 }
 
-/// Additional options for the comparisons that a worker runs itself. Internal.
-#[doc(hidden)]
+/// Additional options for the comparisons that a worker runs itself.
 #[derive(Clone, Default)]
 #[non_exhaustive]
 pub struct VerifyLimits {

@@ -18,11 +18,10 @@ use crate::source::Source;
 use crate::writer::Writer;
 
 /// Returns the names of the views that overlap with another view. A view overlaps if the sink also
-/// lists one of its `extra` rows under another view. Internal.
+/// lists one of its `extra` rows under another view.
 ///
 /// # Errors
 /// Returns an error if the target cannot be read.
-#[doc(hidden)]
 pub async fn overlapping_views(
     source: &mut impl Source,
     sink: &mut impl ReadBack,

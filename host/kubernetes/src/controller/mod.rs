@@ -30,7 +30,6 @@ use crate::status::{FailedVersion, Rejection};
 pub const DRAIN_WITHIN: Duration = Duration::from_secs(30);
 
 /// How a pod waits for a successor after it was asked to stop.
-#[doc(hidden)]
 #[derive(Clone, Debug)]
 pub struct DrainOptions {
     pub timeout: Duration,

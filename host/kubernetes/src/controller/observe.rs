@@ -32,7 +32,6 @@ fn now_rfc3339() -> String {
 }
 
 /// The status of a valid `Sink` whose current version is the one that `record` runs.
-#[doc(hidden)]
 pub fn sink_status(record: &Record) -> Value {
     let rollout = record.rollout();
     let failed = rollout.failed.as_ref().map(|(content, _)| *content);

@@ -22,7 +22,6 @@ const MIN_WORDS: usize = 5;
 
 /// Returns a guest's `message` with those passages quoted that it has copied from `responses` and
 /// that would otherwise become advice. `responses` is not consumed if the message advises nothing.
-#[doc(hidden)]
 pub fn quote_responses(message: &str, responses: impl Iterator<Item = String>) -> String {
     if !resembles_advice(message) {
         return message.into();

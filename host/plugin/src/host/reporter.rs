@@ -65,20 +65,17 @@ impl Reporter {
         lock(&self.report).permanent = code;
     }
 
-    /// Logs a warning about the sink, at most once a minute for each hazard. Internal.
-    #[doc(hidden)]
+    /// Logs a warning about the sink, at most once a minute for each hazard.
     pub fn warn(&self, hazard: Hazard, message: &str) {
         self.account.warn(hazard, message);
     }
 
-    /// Starts to track a request of the running call. Internal.
-    #[doc(hidden)]
+    /// Starts to track a request of the running call.
     pub fn open_request(&self) -> OpenRequest {
         lock(&self.report).requests.open()
     }
 
-    /// The error responses of the running call. Internal.
-    #[doc(hidden)]
+    /// The error responses of the running call.
     pub fn responses(&self) -> Responses {
         lock(&self.report).requests.responses()
     }

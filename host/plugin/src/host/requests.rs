@@ -29,7 +29,6 @@ const MAX_FAILURES: usize = 1024;
 const UNCLASSIFIED: [&str; 3] = ["exception", "error", "unexpected-json"];
 
 /// A sign of a bug in a sink or its settings, which the host reports without stopping the sink.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Hazard {
     /// The sink committed without waiting for a response.
@@ -42,10 +41,8 @@ pub enum Hazard {
     RequestTimedOut,
 }
 
-#[doc(hidden)]
 impl Hazard {
-    /// Explains [`Self::PlaceholderSent`] for a request body. Internal.
-    #[doc(hidden)]
+    /// Explains [`Self::PlaceholderSent`] for a request body.
     pub const PLACEHOLDER_IN_BODY: &str = "a request body contains a `{{secret:NAME}}` placeholder, \
         which was sent literally, because the host replaces placeholders only in headers; send an \
         OAuth client secret as the password of Basic authentication";
@@ -62,7 +59,6 @@ impl Hazard {
 }
 
 /// Identifies a request without keeping its contents.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug)]
 pub struct RequestId {
     /// A hash of the method and path.
@@ -76,7 +72,6 @@ pub struct RequestId {
 }
 
 /// What a server responded.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug)]
 pub struct ResponseHead {
     /// The HTTP status.
@@ -305,14 +300,12 @@ impl Requests {
 }
 
 /// A request whose result the sink has not received. Dropping it after [`Self::sent`] is a failure.
-#[doc(hidden)]
 pub struct OpenRequest {
     requests: Requests,
     number: u64,
     id: Option<RequestId>,
 }
 
-#[doc(hidden)]
 impl OpenRequest {
     /// Records that the request is on its way.
     pub fn sent(&mut self, id: RequestId) {

@@ -21,7 +21,6 @@ const MAX_RESPONSES: usize = 32;
 const MIN_QUOTE: usize = 12;
 
 /// An error response of a target. Its body can quote rows, so `Debug` omits it.
-#[doc(hidden)]
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct TargetResponse {
     /// The HTTP method.
@@ -106,7 +105,6 @@ struct Log {
 }
 
 /// The error responses of one call. Clones share them.
-#[doc(hidden)]
 #[derive(Clone, Default)]
 pub struct Responses(Arc<Mutex<Log>>);
 

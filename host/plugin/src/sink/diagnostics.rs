@@ -12,11 +12,10 @@ const MAX_WARNINGS: usize = 100;
 const WARNING: usize = 2 << 10;
 
 impl PluginSink {
-    /// Runs the sink's own checks of its target, if it has any, and returns their warnings. Internal.
+    /// Runs the sink's own checks of its target, if it has any, and returns their warnings.
     ///
     /// # Errors
     /// As [`checkpoint`](Self::checkpoint).
-    #[doc(hidden)]
     pub async fn diagnose(&mut self) -> Result<Vec<String>, SinkError> {
         self.call_diagnose(true).await
     }
@@ -41,8 +40,7 @@ impl PluginSink {
     }
 
     /// Makes the first write of rows or of a snapshot log the warnings of [`Self::diagnose`]. An idle
-    /// sink therefore sends no requests for them. Internal.
-    #[doc(hidden)]
+    /// sink therefore sends no requests for them.
     pub fn diagnose_before_first_rows(&mut self) {
         self.is_diagnosis_due = true;
     }

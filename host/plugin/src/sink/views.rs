@@ -12,20 +12,17 @@ use super::PluginSink;
 use crate::convert::host_failure;
 
 impl PluginSink {
-    /// Sets whether the sink's views get the columns of paired rows. Internal.
-    #[doc(hidden)]
+    /// Sets whether the sink's views get the columns of paired rows.
     pub fn set_pairs_rows(&mut self, pairs_rows: bool) {
         self.pairs_rows = pairs_rows;
     }
 
-    /// Sets whether the sink gets typed values. Internal.
-    #[doc(hidden)]
+    /// Sets whether the sink gets typed values.
     pub fn set_typed_values(&mut self, typed_values: bool) {
         self.typed_values = typed_values;
     }
 
-    /// Sets the declared columns, so that rows with an unexpected NULL are rejected. Internal.
-    #[doc(hidden)]
+    /// Sets the declared columns, so that rows with an unexpected NULL are rejected.
     pub fn set_declaration(&mut self, declaration: Arc<Declaration>, envelope: Envelope) {
         self.declaration = Some((declaration, envelope));
     }

@@ -88,8 +88,7 @@ pub async fn run(
 }
 
 /// Predicts how a start from the checkpoint `stored` would recover each view, and returns the most
-/// severe of these recoveries. Internal.
-#[doc(hidden)]
+/// severe of these recoveries.
 pub async fn next_start(
     deployment: &Deployment,
     stored: &Checkpoint,
@@ -112,8 +111,7 @@ pub async fn next_start(
 }
 
 /// Describes, as a verb phrase, what a running sink does when its query changes from that of `current`
-/// to that of `proposed`. Opens no sink, and uses only the connection of `current`. Internal.
-#[doc(hidden)]
+/// to that of `proposed`. Opens no sink, and uses only the connection of `current`.
 pub async fn effect_of_new_query(
     current: &Deployment,
     proposed: &Deployment,

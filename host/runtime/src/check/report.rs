@@ -30,8 +30,7 @@ impl Report {
         &self.findings
     }
 
-    /// Returns one SQL script with the fixes that the sink has given for its findings. Internal.
-    #[doc(hidden)]
+    /// Returns one SQL script with the fixes that the sink has given for its findings.
     pub fn script(&self) -> Option<String> {
         let statements = String::from_iter(self.fixes.iter().map(|sql| format!("{sql};\n")));
         (!statements.is_empty()).then(|| format!("BEGIN;\n{statements}COMMIT;\n"))

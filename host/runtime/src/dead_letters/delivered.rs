@@ -130,7 +130,6 @@ fn rewind(deliveries: &mut Deliveries, time: Timestamp) {
 
 /// Returns for each of a sink's dead letters whether a later change has superseded it. Does blocking
 /// I/O.
-#[doc(hidden)]
 pub fn delivered_since(config: &Config, entries: &[Entry]) -> Vec<bool> {
     if entries.is_empty() || omits_changes(config) {
         return vec![false; entries.len()];
@@ -142,7 +141,6 @@ pub fn delivered_since(config: &Config, entries: &[Entry]) -> Vec<bool> {
 
 /// Returns how many of a sink's dead letters have rows that were not delivered since. Does blocking
 /// I/O.
-#[doc(hidden)]
 pub fn undelivered(config: &Config, entries: &[Entry]) -> usize {
     let flags = delivered_since(config, entries).into_iter();
     flags.filter(|is_delivered| !is_delivered).count()

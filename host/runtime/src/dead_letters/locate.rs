@@ -36,12 +36,11 @@ pub(super) const DOUBT: &str = "these dead letters may be those of another addre
 const OTHER_ADDRESS: &str = "these dead letters were last used from another address, and this command \
     cannot tell whether it sees the same checkpoint or a clone of it";
 
-/// Returns `config` with the file or the table key of this sink's dead letters filled in. Internal.
+/// Returns `config` with the file or the table key of this sink's dead letters filled in.
 ///
 /// Reads the checkpoint if there are several candidates, or to confirm the owner before an update.
 /// With `for_update`, dead letters that still belong to the sink's previous address are copied
 /// first.
-#[doc(hidden)]
 pub async fn locate(
     component: Result<ComponentPlace, Failure>,
     config: Config,
@@ -178,8 +177,7 @@ fn select_partition(mut config: Config, key: String) -> Result<Config, Failure> 
 
 /// Lists this sink id's partition keys in the dead-letter table, except the key that `located`
 /// selects. Each key comes with the number of its dead letters that the selected partition lacks.
-/// Does blocking I/O. Internal.
-#[doc(hidden)]
+/// Does blocking I/O.
 pub fn other_partitions(located: &Config) -> Result<Vec<(String, usize)>, Failure> {
     let Some(mut table) = table(located)? else {
         return Ok(Vec::new());
@@ -190,8 +188,7 @@ pub fn other_partitions(located: &Config) -> Result<Vec<(String, usize)>, Failur
 }
 
 /// Returns an error unless `state` is known to belong to this sink, and so may be deleted. The
-/// caller must have read the checkpoint first. Internal.
-#[doc(hidden)]
+/// caller must have read the checkpoint first.
 pub fn admit_removal(state: &State, has_checkpoint: bool) -> Result<(), Failure> {
     let allowed = state.allows(Intent::Remove);
     allowed.map_err(|error| checkpoint_ops::session_failure(&error))?;

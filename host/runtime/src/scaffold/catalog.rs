@@ -194,8 +194,7 @@ impl SourceObject {
     }
 
     /// Looks up the objects of `new --from` with their element types. Returns the SQL name, the
-    /// catalog entry and the key of each. `keys` has the values of `--key`. Internal.
-    #[doc(hidden)]
+    /// catalog entry and the key of each. `keys` has the values of `--key`.
     pub async fn describe(
         names: &[String],
         keys: &[String],

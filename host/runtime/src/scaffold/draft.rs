@@ -28,8 +28,7 @@ pub(super) struct Draft<'a> {
     pub(super) credential: Option<(&'static str, String)>,
 }
 
-/// A valid configuration with its flags applied. Internal.
-#[doc(hidden)]
+/// A valid configuration with its flags applied.
 pub struct Configured {
     /// The parsed configuration.
     pub config: Config,
@@ -173,8 +172,7 @@ impl<'a> Draft<'a> {
 }
 
 /// Reads the configuration file `path` and applies `overrides`. If `component` is `None`, the
-/// component that the file names is used. Internal.
-#[doc(hidden)]
+/// component that the file names is used.
 pub async fn load_with(
     path: &Path,
     component: Option<&ComponentPlace>,

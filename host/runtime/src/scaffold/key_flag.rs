@@ -1,8 +1,7 @@
 //! Parses `--key COLUMNS`.
 
 /// Splits a comma-separated list of column names. Surrounding spaces and SQL quotes are removed,
-/// unless the name exactly matches one of `columns`. Internal.
-#[doc(hidden)]
+/// unless the name exactly matches one of `columns`.
 pub fn split_key(list: &str, columns: &[&str]) -> Vec<String> {
     if list.split(',').all(|name| columns.contains(&name)) {
         return list.split(',').map(String::from).collect();

@@ -13,8 +13,7 @@ use crate::Failure;
 use crate::checkpoints::is_leased;
 
 /// Returns one error that lists all missing settings, if the file `path` lacks more than one.
-/// Returns `None` unless `field` is a missing setting or a table that contains one. Internal.
-#[doc(hidden)]
+/// Returns `None` unless `field` is a missing setting or a table that contains one.
 pub async fn missing_settings(
     field: &str,
     path: &Path,

@@ -22,8 +22,6 @@ const HOST_SECTIONS: [&str; 5] = [
 ];
 
 /// The flags that edit a configuration. Errors never quote a value, which may be a secret.
-/// Internal.
-#[doc(hidden)]
 pub struct Overrides {
     sink_id: Option<String>,
     assignments: Vec<Assignment>,
@@ -113,7 +111,6 @@ fn names_secret(value: &Value, name: &str) -> bool {
 
 impl Overrides {
     /// Checks the syntax of the flags.
-    #[doc(hidden)]
     pub fn parse(
         sink_id: Option<&str>,
         assignments: &[String],
@@ -181,7 +178,6 @@ impl Overrides {
     }
 
     /// Returns the text of the configuration file `path` with these changes.
-    #[doc(hidden)]
     pub fn edit(&self, text: &str, path: &std::path::Path) -> Result<String, Failure> {
         let mut document = Document::parse(text, path)?;
         let applied = self.apply(&mut document, &[], &Schema::Null);

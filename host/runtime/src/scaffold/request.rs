@@ -18,8 +18,7 @@ use super::source::{SourceObject, View, keys_by_source};
 use super::{Overrides, Scaffold, URL, bad_flag, bad_flag_with, grants, portable_name, variable};
 use crate::{Failure, load, state};
 
-/// The command-line flags that describe a sink without a configuration file. Internal.
-#[doc(hidden)]
+/// The command-line flags that describe a sink without a configuration file.
 pub struct Request<'a> {
     /// The location of the sink's component.
     pub component: &'a ComponentPlace,
@@ -46,7 +45,6 @@ pub struct Request<'a> {
 impl Request<'_> {
     /// Derives the configuration. The returned preset lists the privileges needed both in
     /// Materialize and in the target.
-    #[doc(hidden)]
     pub async fn derive(&self) -> Result<(Configured, Preset), Failure> {
         self.check_conflicts()?;
         // Report an unknown sink first. Otherwise the error would blame `--to`, whose valid values

@@ -46,7 +46,6 @@ impl Configured {
     /// Enables typed values if the component supports them, unless `source.typed_values` is already
     /// set or the checkpoint records text values. An unreadable checkpoint is ignored, because the
     /// worker rejects a switch between typed and text values.
-    #[doc(hidden)]
     pub async fn prefer_typed_values(
         &mut self,
         component: &ComponentPlace,

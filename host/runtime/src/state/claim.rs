@@ -300,8 +300,6 @@ impl State {
     }
 
     /// Returns whether the sink is leased, which means that the host stores its checkpoint.
-    /// Internal.
-    #[doc(hidden)]
     pub fn is_leased(&self) -> bool {
         self.selected().facts.sink.is_leased
     }

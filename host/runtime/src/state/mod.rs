@@ -1,5 +1,4 @@
 //! Determines which sink a configuration refers to, and where its ledger and dead letters are.
-//! Internal to the host; not a stable API.
 //!
 //! ```text
 //!  configuration, records, checkpoint, stamps ─> Facts ─decide─> Decision ─> Selection ─> claim

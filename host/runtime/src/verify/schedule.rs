@@ -59,8 +59,7 @@ pub(crate) fn is_enabled(deployment: &Deployment) -> bool {
 }
 
 /// Returns a commented-out `[verify]` section for a new configuration file, or an empty string if
-/// the sink cannot read its target back. Internal.
-#[doc(hidden)]
+/// the sink cannot read its target back.
 pub fn commented_settings(deployment: &Deployment) -> &'static str {
     if !deployment.can_read_back() {
         return "";

@@ -78,7 +78,6 @@ impl SinkOperations {
     }
 }
 
-#[doc(hidden)]
 impl Executor {
     /// Runs a command, and serializes its result as the admin API's response body.
     ///

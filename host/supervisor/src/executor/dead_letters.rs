@@ -125,11 +125,10 @@ impl Executor {
     }
 
     /// Locates the dead letters for the next replay, so that a listing before it need not open the
-    /// sink as well. Internal.
+    /// sink as well.
     ///
     /// # Errors
     /// Returns the error with which the replay would fail.
-    #[doc(hidden)]
     pub async fn locate_for_update(&mut self) -> Result<(), Failure> {
         if let Subject::Sink(sink) = &mut self.subject {
             let located = dead_letters::locate(sink.component(), sink.config.clone(), true);

@@ -1,4 +1,4 @@
-//! Runs `dlq`, `verify` and `resnapshot` for one sink. Internal.
+//! Runs `dlq`, `verify` and `resnapshot` for one sink.
 //!
 //! ```text
 //!   command line ──────────────────────────────────────────┐

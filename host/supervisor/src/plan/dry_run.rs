@@ -14,8 +14,7 @@ use crate::{resources, sessions};
 /// The parameters of a URL that name files.
 const CERTIFICATES: [&str; 3] = ["sslrootcert=", "sslcert=", "sslkey="];
 
-/// Returns the errors and the warnings of a directory and of all its sinks. Internal.
-#[doc(hidden)]
+/// Returns the errors and the warnings of a directory and of all its sinks.
 pub async fn review(listing: &Listing) -> Result<(Vec<String>, Vec<String>), Failure> {
     let mut run = DryRun::new(listing, listing, super::config_errors(listing))?;
     for (name, sink) in &listing.sinks {

@@ -10,6 +10,5 @@ mod file;
 pub use apply::{Applied, apply};
 pub use compare::{Comparison, compare, config_errors};
 pub use diff::Change;
-#[doc(hidden)]
 pub use dry_run::review;
 pub use file::{Files, Plan};

@@ -159,7 +159,6 @@ impl<H: Redis> Store<H> {
     }
 
     /// Fails with `displaced` if another sink has taken over keys of this one. It reads the current state.
-    #[doc(hidden)]
     pub fn check_not_displaced(&self) -> Result {
         let state = State::of(self.read(State::query(&self.id))?);
         match Owner::parse(&self.id, state)?.record.displaced_by {

@@ -94,8 +94,7 @@ impl Writer {
 
 impl Checkpoint {
     /// Returns whether this checkpoint differs from `read` only by ordinary commits of the same worker,
-    /// so that a writer that was admitted for one is also admitted for the other. Internal.
-    #[doc(hidden)]
+    /// so that a writer that was admitted for one is also admitted for the other.
     pub fn follows(&self, read: &Self) -> bool {
         let untagged = |checkpoint: &Self| {
             let mut annotations = checkpoint.annotations();
