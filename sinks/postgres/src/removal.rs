@@ -1,4 +1,5 @@
-//! Renames the tables of removed views, so that readers get an error instead of frozen rows.
+//! Renames the tables of removed views, so that readers get an error instead of frozen rows. A table
+//! that no sink has created is the application's, and stays as it is.
 
 use mz_sink_guest::convergent::digest;
 use mz_sink_guest::postgres::{Postgres, Statement};
@@ -49,6 +50,7 @@ impl<H: Postgres + Log> TableSink<H> {
             if self.views.iter().all(|kept| kept.name != view.name)
                 && let Some(name) = self.removed_table(view)
                 && let Some(removed) = self.look(name)?
+                && mark::creator(&removed).is_some()
             {
                 for relation in &mut *relations {
                     let cascades = &mut relation.cascades;
@@ -93,6 +95,12 @@ impl<H: Postgres + Log> TableSink<H> {
                 self.warn(message, &[("table", &from)]);
                 continue;
             }
+            if mark::creator(&removed).is_none() {
+                let message = "a view was removed: its table is kept, because the sink has not created \
+                               it; the view's rows in it no longer change, so delete those that you do not need";
+                self.warn(message, &[("table", &from)]);
+                continue;
+            }
             // `retire` will no longer know which columns were those of the view.
             if removed.is_owned && self.user_columns(Some(&view), &removed).next().is_some() {
                 statements.extend(mark::remove_creator(&from, &removed));
@@ -107,9 +115,6 @@ impl<H: Postgres + Log> TableSink<H> {
             let to = quoted(&to);
             let message = if self.has_marked_rows(&from, &removed)? {
                 "a view was removed: renaming its table, whose marked rows exist nowhere else"
-            } else if mark::creator(&removed).is_none() {
-                "a view was removed: renaming its table, which the sink has not created; if your \
-                 application uses it, give it its old name again"
             } else {
                 "a view was removed: renaming its table, which you can drop"
             };

@@ -6,7 +6,7 @@ use serde_json::json;
 use crate::deployment::{deployed, t};
 use crate::rows::view;
 use crate::server::RUNTIME;
-use crate::world::{defaults, permanent};
+use crate::world::{World, defaults, permanent};
 
 const ALL: &str = "SELECT * FROM t ORDER BY 1";
 
@@ -144,6 +144,30 @@ fn a_removed_table_loses_its_foreign_keys_with_live_tables_and_its_views_are_nam
             "{logs}"
         );
     }
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn the_applications_table_outlasts_its_view_unchanged() {
+    let views = ["a", "b"].map(|name| view(name, "id integer", &["id"]));
+    let mut world = World::new(
+        views.into(),
+        defaults(),
+        "CREATE TABLE b (id integer PRIMARY KEY)",
+    );
+    world.deploy(&["0 + 1", "1 + 1"]).unwrap();
+    world.run(
+        "INSERT INTO b VALUES (9); ALTER TABLE a ADD FOREIGN KEY (id) REFERENCES b DEFERRABLE",
+    );
+    let removed = world.views.pop().unwrap();
+    world.deploy(&["0 + 9"]).unwrap();
+    assert_eq!(world.query("TABLE b ORDER BY id"), ["1", "9"]);
+    let keys = "SELECT conname FROM pg_constraint WHERE contype = 'f'";
+    assert_eq!(world.query(keys), ["a_id_fkey"]);
+
+    world.views.push(removed);
+    permanent(world.deploy(&["0 + 1", "1 + 1"]));
+    assert_eq!(world.query("TABLE b ORDER BY id"), ["1", "9"]);
 }
 
 #[test]
