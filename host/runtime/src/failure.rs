@@ -77,8 +77,8 @@ impl Failure {
     }
 
     /// Creates the error of a `--once` run that has caught up, but has open dead letters (exit code 4).
-    pub(crate) fn undelivered(message: Message) -> Self {
-        Self::new(Kind::Undelivered, "undelivered", "").map_message(|_| message)
+    pub(crate) fn incomplete_with(code: &str, message: Message) -> Self {
+        Self::new(Kind::Undelivered, code, "").map_message(|_| message)
     }
 
     /// Returns whether only open dead letters have failed a `--once` run.

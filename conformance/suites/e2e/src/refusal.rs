@@ -17,17 +17,6 @@ impl Ended {
         self.output
     }
 
-    /// Checks that a `--once` run has caught up, with or without open dead letters, and returns its
-    /// output.
-    ///
-    /// # Panics
-    /// When it has not. The message shows the output.
-    #[track_caller]
-    pub fn assert_caught_up(self) -> String {
-        assert!(matches!(self.code, Some(0 | 4)), "{}", self.output);
-        self.output
-    }
-
     /// The final error with its indented lines; empty if there is none.
     #[must_use]
     pub fn error(&self) -> &str {

@@ -155,6 +155,7 @@ fn code_argument(call: &str) -> Option<&str> {
         "failed",
         "usage",
         "needs_operator",
+        "incomplete",
         "conflict",
         "bad_request",
         "new",
@@ -165,8 +166,7 @@ fn code_argument(call: &str) -> Option<&str> {
 
 /// The literals given to `Failure` and `Problem`, directly or through a `match`.
 fn error_codes() -> BTreeSet<String> {
-    // This code has a constructor of its own.
-    let mut codes = BTreeSet::from(["undelivered".to_owned()]);
+    let mut codes = BTreeSet::new();
     let files = tracked(&["host/*.rs"]);
     for path in files.iter().filter(|path| !path.contains("/tests")) {
         let source: String = read(path).split_whitespace().collect();

@@ -437,14 +437,17 @@ async fn a_record_is_not_deleted_for_a_row_that_the_target_has_never_accepted() 
     .await;
     let large = "x".repeat(200);
     fixture.add_foreign("main", "c");
-    for change in [
-        format!("INSERT INTO t VALUES ('c', '{large}'), ('d', '{large}')"),
-        format!("UPDATE t SET v = '{large}' WHERE k = 'a'"),
-        "UPDATE t SET v = 'small' WHERE k = 'd'".into(),
-        "DELETE FROM t".into(),
+    for (change, code) in [
+        (
+            format!("INSERT INTO t VALUES ('c', '{large}'), ('d', '{large}')"),
+            4,
+        ),
+        (format!("UPDATE t SET v = '{large}' WHERE k = 'a'"), 4),
+        ("UPDATE t SET v = 'small' WHERE k = 'd'".into(), 4),
+        ("DELETE FROM t".into(), 0),
     ] {
         fixture.sql(&change).await;
-        fixture.run(KEEP).await.assert_caught_up();
+        fixture.run(KEEP).await.assert(code, &[]);
     }
     assert_eq!(fixture.keys("main"), "c");
     fixture.tick().await;

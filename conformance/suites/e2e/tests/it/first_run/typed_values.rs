@@ -62,7 +62,7 @@ async fn an_event_sink_switches_with_a_snapshot_and_keeps_its_keys_and_dead_lett
         .end(e2e::PATIENCE)
         .await
         .unwrap()
-        .assert_caught_up();
+        .assert(4, &["dead letter"]);
     let row =
         json!({ "at": "2026-02-01T15:00:00Z", "ids": [1, 2], "meta": { "a": 1 }, "note": "first" });
     assert_eq!(last()["row"], row);

@@ -316,14 +316,17 @@ async fn a_put_that_the_target_has_refused_gives_no_right_to_delete() {
     fixture.run(RUN).await.assert_clean();
     fixture.add_foreign("main", "c");
     let large = "x".repeat(200);
-    for change in [
-        format!("INSERT INTO t VALUES ('c', '{large}'), ('d', '{large}')"),
-        format!("UPDATE t SET v = '{large}' WHERE k = 'a'"),
-        "UPDATE t SET v = 'small' WHERE k = 'd'".into(),
-        "DELETE FROM t".into(),
+    for (change, code) in [
+        (
+            format!("INSERT INTO t VALUES ('c', '{large}'), ('d', '{large}')"),
+            4,
+        ),
+        (format!("UPDATE t SET v = '{large}' WHERE k = 'a'"), 4),
+        ("UPDATE t SET v = 'small' WHERE k = 'd'".into(), 4),
+        ("DELETE FROM t".into(), 0),
     ] {
         fixture.sql(&change).await;
-        fixture.run(UNVERIFIED).await.assert_caught_up();
+        fixture.run(UNVERIFIED).await.assert(code, &[]);
     }
     assert_eq!(fixture.keys("main"), "c");
 }

@@ -187,7 +187,7 @@ async fn a_ledger_that_is_lost_with_its_dead_letters_claims_no_refused_key() {
     fixture.kill_in_snapshot(KEEP).await;
     fixture.run(KEEP).await.assert(4, &["dead letter"]);
     fixture.sql("DELETE FROM t WHERE k <> 'b'").await;
-    fixture.run(KEEP).await.assert_caught_up();
+    fixture.run(KEEP).await.assert_clean();
     assert_eq!(fixture.keys("main"), "b c");
 }
 

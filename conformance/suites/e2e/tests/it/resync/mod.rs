@@ -129,12 +129,6 @@ impl Site {
         output
     }
 
-    /// Runs the sink until it has caught up, with or without open dead letters.
-    async fn catch_up(&self) -> String {
-        let ended = self.start("run --once").end(PATIENCE).await.unwrap();
-        ended.assert_caught_up()
-    }
-
     /// Writes the file of `init`, with short waits and more settings at its end.
     async fn init(&self, sink: &str, more: &str) {
         self.command(&format!("init {sink}"), 0).await;
