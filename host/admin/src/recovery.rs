@@ -206,6 +206,7 @@ impl DeadLetterSummary {
             },
             snapshot: self.snapshot,
             event: false,
+            displaced: false,
             text: None,
             line: String::new(),
         }

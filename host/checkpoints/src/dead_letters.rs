@@ -9,13 +9,11 @@ use std::sync::{Arc, LazyLock, Mutex, PoisonError, mpsc};
 use std::time::{Duration, Instant};
 
 use mz_sink_connect::{ConnectSource, Connected, READ_ONLY, SessionInfo, connect};
-use mz_sink_core::chunk::Chunk;
 use mz_sink_core::dead_letter::index::{self, Index};
 use mz_sink_core::dead_letter::{Entry, KEY_VIOLATION, Letters, ReadError, Refused, WITHHELD};
 use mz_sink_core::duplicates::ResolvedViolations;
 use mz_sink_core::server_error::ServerError;
-use mz_sink_core::types::View;
-use mz_sink_driver::{DeadLetters, LogDeadLetters, RejectionLog};
+use mz_sink_driver::{Amendment, DeadLetters, LogDeadLetters, RejectionLog};
 use mz_sink_message::{Message, quoted_setting, text};
 use tokio::runtime::{Builder, Runtime};
 use tokio_postgres::Row;
@@ -326,18 +324,16 @@ impl DeadLetterTable {
         Ok(live)
     }
 
-    fn clear_violations(&mut self, resolved: &ResolvedViolations) -> Result<(), Error> {
+    /// Deletes the `resolved` violations, and returns them.
+    fn clear_violations(&mut self, resolved: &ResolvedViolations) -> Result<Vec<Entry>, Error> {
         let rows = self.query_if_exists(SEARCH, &[KEY_VIOLATION, WITHHELD])?;
         let select = |row: &Row| resolved.select(row.try_get::<_, &str>(0).ok()?.as_bytes());
-        let ids: Vec<_> = rows
-            .iter()
-            .filter_map(select)
-            .map(|letter| letter.id)
-            .collect();
+        let entries: Vec<_> = rows.iter().filter_map(select).collect();
+        let ids: Vec<_> = entries.iter().map(|entry| entry.id.as_str()).collect();
         if !ids.is_empty() {
             self.query(DELETE, &[&ids.join(" ")])?;
         }
-        Ok(())
+        Ok(entries)
     }
 
     fn query_if_exists(&mut self, sql: &'static str, values: &[&str]) -> Result<Vec<Row>, Error> {
@@ -511,18 +507,22 @@ impl DeadLetters for TableDeadLetters {
         {
             return Ok(());
         }
-        table.clear_violations(resolved).map_err(io::Error::other)
+        let deleted = table.clear_violations(resolved).map_err(io::Error::other)?;
+        if let Some(index) = known {
+            deleted.iter().for_each(|entry| index.remove(entry));
+        }
+        Ok(())
     }
 
     fn has_withheld_rows(&self) -> io::Result<bool> {
         self.with_index(|_, index| Ok(index.has_withheld_rows()))
     }
 
-    fn clear_withheld_rows(&self, view: &View, delivered: &Chunk) -> io::Result<()> {
+    fn amend(&self, amendment: Amendment<'_>) -> io::Result<()> {
         self.with_index(|table, index| {
-            let lines = index.tombstones(&self.rejections.log.sink_id, view, delivered);
-            let tombstones = Vec::from_iter(lines.iter().filter_map(|line| index::parse(line)));
-            table.append(&tombstones, index)
+            let lines = amendment(index, &self.rejections.log.sink_id);
+            let entries = Vec::from_iter(lines.iter().filter_map(|line| index::parse(line)));
+            table.append(&entries, index)
         })
     }
 }

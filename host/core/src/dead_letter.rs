@@ -30,6 +30,11 @@ pub const KEY_VIOLATION: &str = "key-violation";
 pub const WITHHELD: &str =
     "another row has this key, so this row was not sent: source.key must be unique";
 
+/// The message of a *displacement*: a line which records that the receiver has had a row, until
+/// another row of the same key took its place. A snapshot withholds such a row like any other, but it
+/// needs no dead letter. Displacements are never listed, and end when their key is unique again.
+pub const DISPLACED: &str = "this row was sent, and then another row with its key took its place";
+
 /// A rejected row that is about to be stored as a dead letter.
 #[derive(Clone, Copy, Debug)]
 pub struct Refused<'a> {
@@ -60,6 +65,10 @@ impl Refused<'_> {
 
     /// Encodes the dead letter as one JSON line, including the newline.
     pub fn line(&self, sink_id: &str) -> Vec<u8> {
+        to_line(&self.members(sink_id))
+    }
+
+    fn members(&self, sink_id: &str) -> serde_json::Value {
         let Self {
             view, chunk, row, ..
         } = *self;
@@ -70,6 +79,9 @@ impl Refused<'_> {
             (KEY_VIOLATION, Op::Delete) => keys::violation_key(sink_id, view, chunk, row),
             (KEY_VIOLATION, Op::Put) if self.message == index::RESOLVED => {
                 keys::tombstone_key(sink_id, view, chunk, row)
+            }
+            (KEY_VIOLATION, Op::Put) if self.message == DISPLACED => {
+                keys::displacement_key(sink_id, view, chunk, row)
             }
             _ => keys::idempotency_key(sink_id, view, chunk, row, self.is_snapshot),
         };
@@ -93,10 +105,12 @@ impl Refused<'_> {
         if let Some(server_message) = self.server_message {
             line["server_message"] = server_message.into();
         }
-        let mut line = line.to_string().into_bytes();
-        line.push(b'\n');
         line
     }
+}
+
+fn to_line(members: &serde_json::Value) -> Vec<u8> {
+    format!("{members}\n").into_bytes()
 }
 
 /// Returns the values of a row in Materialize's text format, by column name.
@@ -136,6 +150,9 @@ pub struct Entry {
     /// the same values supersedes such a row.
     #[serde(default)]
     pub event: bool,
+    /// Whether the line is a [displacement](DISPLACED), or the tombstone of one.
+    #[serde(default)]
+    pub displaced: bool,
     /// The row's values in Materialize's text format, by column name. Added in format 2.
     #[serde(default)]
     pub text: Option<BTreeMap<String, Option<String>>>,
@@ -156,12 +173,12 @@ impl Entry {
     /// Returns whether this dead letter holds a row that was withheld from an event sink, because
     /// its key was duplicated. It stays until that row is delivered or discarded.
     pub fn is_withheld(&self) -> bool {
-        self.category == KEY_VIOLATION && self.change.op == "put"
+        self.category == KEY_VIOLATION && self.change.op == "put" && !self.displaced
     }
 
     /// Returns whether this dead letter holds only a duplicated key, without the values of a row.
     pub fn is_duplicated_key(&self) -> bool {
-        self.category == KEY_VIOLATION && !self.is_withheld()
+        self.category == KEY_VIOLATION && self.change.op == "delete"
     }
 
     pub fn shape(&self) -> Shape {
@@ -297,7 +314,7 @@ impl Letters {
                 }
                 entry => entry?,
             };
-            if index.add(&entry) {
+            if index.add(&entry) && !entry.displaced {
                 letters.entries.push(entry);
             }
         }

@@ -76,6 +76,9 @@ pub struct ResolvedViolations {
     all_before: Timestamp,
     /// The time at which each key became unique again, by correlation key.
     unique_since: BTreeMap<String, Timestamp>,
+    /// The correlation keys that a snapshot still finds duplicated. Their displacements stay, because
+    /// the snapshot cannot report those again.
+    still_duplicated: BTreeSet<String>,
 }
 
 impl ResolvedViolations {
@@ -87,7 +90,14 @@ impl ResolvedViolations {
             view: view.name.clone(),
             all_before: time,
             unique_since: BTreeMap::new(),
+            still_duplicated: BTreeSet::new(),
         }
+    }
+
+    /// Excepts the displacements of `keys`, which are still duplicated.
+    pub(crate) fn keep_displacements(&mut self, view: &View, keys: &DuplicateKeys) {
+        let hashed = |key: &Key| keys::correlation_key_of(&self.sink_id, view, key);
+        self.still_duplicated = keys.0.iter().map(hashed).collect();
     }
 
     /// Selects the past violations of `keys`, which maps each key to the time at which it became
@@ -110,7 +120,12 @@ impl ResolvedViolations {
         }
         index::parse(line).filter(|entry| {
             let end = self.unique_since.get(&entry.key);
-            entry.is_duplicated_key()
+            let is_ended = if entry.displaced {
+                !self.still_duplicated.contains(&entry.key)
+            } else {
+                entry.is_duplicated_key()
+            };
+            is_ended
                 && entry.sink_id == self.sink_id
                 && entry.view == self.view
                 && entry.change.time < *end.unwrap_or(&self.all_before)

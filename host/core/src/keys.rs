@@ -42,6 +42,11 @@ pub(crate) fn tombstone_key(sink_id: &str, view: &View, chunk: &Chunk, row: usiz
     positional_key("tombstone", sink_id, view, chunk, row)
 }
 
+/// Returns the id of the line that records that another row has displaced this one.
+pub(crate) fn displacement_key(sink_id: &str, view: &View, chunk: &Chunk, row: usize) -> String {
+    positional_key("displacement", sink_id, view, chunk, row)
+}
+
 fn positional_key(kind: &str, sink_id: &str, view: &View, chunk: &Chunk, row: usize) -> String {
     hash(&(
         kind,

@@ -16,6 +16,7 @@ use std::sync::{Arc, Mutex};
 use futures::future::BoxFuture;
 use mz_sink_core::batch::BatchInfo;
 use mz_sink_core::chunk::Chunk;
+use mz_sink_core::dead_letter::index::Index;
 use mz_sink_core::dead_letter::{Entry, Refused};
 use mz_sink_core::delivery::AWAITS_RECORD;
 use mz_sink_core::duplicates::ResolvedViolations;
@@ -31,6 +32,10 @@ pub(crate) use withheld::WithheldRows;
 use crate::disk::blocking;
 use crate::mutex::lock;
 use crate::progress::Progress;
+
+/// Derives tombstones and displacements, which are not dead letters themselves, from a store's index
+/// and sink id.
+pub type Amendment<'a> = &'a dyn Fn(&Index, &str) -> Vec<Vec<u8>>;
 
 /// A store for rejected rows. Every method may block.
 pub trait DeadLetters: Send + Sync {
@@ -62,13 +67,13 @@ pub trait DeadLetters: Send + Sync {
         Ok(false)
     }
 
-    /// Durably removes the dead letters of the withheld rows that `delivered` puts. The time that
-    /// this takes must not depend on the number of dead letters.
+    /// Durably appends the lines of an [`Amendment`], whatever the size limit is. The time that this
+    /// takes must not depend on the number of dead letters.
     ///
     /// # Errors
     /// Returns an error if the store cannot be written.
-    fn clear_withheld_rows(&self, view: &View, delivered: &Chunk) -> io::Result<()> {
-        let _ = (view, delivered);
+    fn amend(&self, amendment: Amendment<'_>) -> io::Result<()> {
+        let _ = amendment;
         Ok(())
     }
 
@@ -212,11 +217,10 @@ impl DeadLetters for FileDeadLetters {
         Ok(lock(&self.file).index()?.has_withheld_rows())
     }
 
-    fn clear_withheld_rows(&self, view: &View, delivered: &Chunk) -> io::Result<()> {
-        let sink_id = &self.rejections.log.sink_id;
+    fn amend(&self, amendment: Amendment<'_>) -> io::Result<()> {
         let mut file = lock(&self.file);
-        let tombstones = file.index()?.tombstones(sink_id, view, delivered);
-        file.write(&tombstones.concat())
+        let lines = amendment(file.index()?, &self.rejections.log.sink_id);
+        file.write(&lines.concat())
     }
 }
 
@@ -279,7 +283,7 @@ impl DeadLetters for Counted {
         Ok(has_rows)
     }
 
-    fn clear_withheld_rows(&self, view: &View, delivered: &Chunk) -> io::Result<()> {
-        blocking(|| self.kept_by.clear_withheld_rows(view, delivered))
+    fn amend(&self, amendment: Amendment<'_>) -> io::Result<()> {
+        blocking(|| self.kept_by.amend(amendment))
     }
 }

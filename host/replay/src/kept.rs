@@ -41,6 +41,7 @@ pub fn wrong_row(
         },
         snapshot: false,
         event: false,
+        displaced: false,
         text: Some(key),
         line: String::new(),
     })

@@ -8,9 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::{Entry, KEY_VIOLATION, Refused, texts};
+use super::{DISPLACED, Entry, KEY_VIOLATION, Refused, texts, to_line};
 use crate::chunk::Chunk;
-use crate::types::{Op, Timestamp, View};
+use crate::types::{Frontier, Op, Timestamp, View};
 
 /// The message of a tombstone, which is a line that removes the key violations of its series up to
 /// its own timestamp.
@@ -23,7 +23,7 @@ pub struct Index {
     /// The timestamp and total size of the latest dead letters in each series. After a tombstone,
     /// the size is zero.
     latest: BTreeMap<Series, (Timestamp, u64)>,
-    /// The number of live series of duplicated keys.
+    /// The number of live series that end when their key is unique again.
     duplicated_keys: usize,
     /// The number of live series of withheld rows.
     withheld_rows: usize,
@@ -39,8 +39,7 @@ pub fn parse(line: &[u8]) -> Option<Entry> {
 
 /// Returns a tombstone: a line that marks the key violation `entry` as resolved. Appending it
 /// deletes the entry without rewriting the file, to which other workers may be appending. The
-/// tombstone is never listed as a dead letter. Older releases ignore it, because it repeats the
-/// entry's id.
+/// tombstone is never listed as a dead letter.
 pub fn tombstone(entry: &Entry) -> Option<String> {
     let mut members: serde_json::Map<_, _> = serde_json::from_str(&entry.line).ok()?;
     members.insert("message".into(), RESOLVED.into());
@@ -60,12 +59,16 @@ enum Series {
     DuplicatedKey(u128),
     /// The copies of one withheld row.
     WithheldRow(u128),
+    /// The [displacements](DISPLACED) of one row.
+    DisplacedRow(u128),
 }
 
 /// Returns `None` for an ordinary rejected change, which is never superseded.
 fn series(entry: &Entry) -> Option<Series> {
     let row = || Some(hash_row(&entry.sink_id, &entry.view, entry.text.as_ref()?));
-    if entry.is_withheld() {
+    if entry.displaced {
+        row().map(Series::DisplacedRow)
+    } else if entry.is_withheld() {
         row().map(Series::WithheldRow)
     } else if entry.is_duplicated_key() {
         Some(Series::DuplicatedKey(hash(&entry.key)))
@@ -81,6 +84,34 @@ fn hash_row(sink_id: &str, view: &str, values: &BTreeMap<String, Option<String>>
     hash(&text.expect("strings and maps of them have a JSON form"))
 }
 
+/// Describes the put of a row as a key violation with this `message`.
+fn violation<'a>(view: &'a View, chunk: &'a Chunk, row: usize, message: &'a str) -> Refused<'a> {
+    Refused {
+        view,
+        chunk,
+        row,
+        is_snapshot: false,
+        is_event: true,
+        category: KEY_VIOLATION,
+        message,
+        server_message: None,
+    }
+}
+
+/// Encodes a line in the series of a row's displacements.
+fn displacement_line(sink_id: &str, row: Refused<'_>) -> Vec<u8> {
+    let mut members = row.members(sink_id);
+    members["displaced"] = true.into();
+    to_line(&members)
+}
+
+/// Returns a [displacement](DISPLACED) for each of `rows`.
+pub fn displacements(sink_id: &str, view: &View, rows: &Chunk) -> Vec<Vec<u8>> {
+    (0..rows.rows())
+        .map(|row| displacement_line(sink_id, violation(view, rows, row, DISPLACED)))
+        .collect()
+}
+
 fn is_tombstone(entry: &Entry) -> bool {
     entry.category == KEY_VIOLATION && entry.message == RESOLVED
 }
@@ -94,12 +125,7 @@ impl Index {
     pub fn add(&mut self, entry: &Entry) -> bool {
         self.stored_bytes += size(entry);
         if is_tombstone(entry) {
-            if let Some(series) = series(entry)
-                && !self.is_superseded(entry)
-            {
-                self.live_bytes -= self.latest(entry).map_or(0, |(_, bytes)| bytes);
-                self.set_latest(series, entry.change.time.saturating_add(1), 0);
-            }
+            self.remove(entry);
             return false;
         }
         self.live_bytes = self.live_bytes_with(entry);
@@ -118,18 +144,28 @@ impl Index {
         is_new
     }
 
+    /// Ends the series of `entry` up to its timestamp, as a tombstone does.
+    pub fn remove(&mut self, entry: &Entry) {
+        if let Some(series) = series(entry)
+            && !self.is_superseded(entry)
+        {
+            self.live_bytes -= self.latest(entry).map_or(0, |(_, bytes)| bytes);
+            self.set_latest(series, entry.change.time.saturating_add(1), 0);
+        }
+    }
+
     fn set_latest(&mut self, series: Series, time: Timestamp, bytes: u64) {
         let replaced = self.latest.insert(series, (time, bytes));
         let was_live = replaced.is_some_and(|(_, bytes)| bytes > 0);
         let count = match series {
             Series::Snapshot(_) => return,
-            Series::DuplicatedKey(_) => &mut self.duplicated_keys,
+            Series::DuplicatedKey(_) | Series::DisplacedRow(_) => &mut self.duplicated_keys,
             Series::WithheldRow(_) => &mut self.withheld_rows,
         };
         *count = *count + usize::from(bytes > 0) - usize::from(was_live);
     }
 
-    /// Returns whether any live dead letter [holds only a key](Entry::is_duplicated_key).
+    /// Returns whether any live line ends when its key is unique again.
     pub fn has_duplicated_keys(&self) -> bool {
         self.duplicated_keys > 0
     }
@@ -144,22 +180,49 @@ impl Index {
     pub fn tombstones(&self, sink_id: &str, view: &View, delivered: &Chunk) -> Vec<Vec<u8>> {
         let is_withheld = |row: &usize| {
             let hash = hash_row(sink_id, &view.name, &texts(view, delivered, *row));
-            let latest = self.latest.get(&Series::WithheldRow(hash));
-            latest.is_some_and(|(time, bytes)| *bytes > 0 && *time <= delivered.timestamps[*row])
+            self.live_since(Series::WithheldRow(hash))
+                .is_some_and(|time| time <= delivered.timestamps[*row])
         };
-        let tombstone = |row| Refused {
-            view,
-            chunk: delivered,
-            row,
-            is_snapshot: false,
-            is_event: true,
-            category: KEY_VIOLATION,
-            message: RESOLVED,
-            server_message: None,
-        };
-        let puts = (0..delivered.rows()).filter(|row| delivered.op(*row) == Op::Put);
-        let resolved = puts.filter(is_withheld);
-        resolved.map(|row| tombstone(row).line(sink_id)).collect()
+        (0..delivered.rows())
+            .filter(|row| delivered.op(*row) == Op::Put)
+            .filter(is_withheld)
+            .map(|row| violation(view, delivered, row, RESOLVED).line(sink_id))
+            .collect()
+    }
+
+    /// Returns a tombstone for each of a snapshot's `withheld` rows that has a displacement.
+    ///
+    /// A displacement before the `committed` frontier proves that the row was sent, so the tombstone
+    /// removes the row's dead letter. A later one describes events that the snapshot now skips, so the
+    /// tombstone removes the displacement.
+    pub fn displaced_tombstones(
+        &self,
+        sink_id: &str,
+        view: &View,
+        withheld: &Chunk,
+        committed: Frontier,
+    ) -> Vec<Vec<u8>> {
+        let mut lines = Vec::new();
+        for row in 0..withheld.rows() {
+            // An earlier dead letter is that of a row which had left the view and has returned.
+            if withheld.timestamps[row] < committed {
+                continue;
+            }
+            let hash = hash_row(sink_id, &view.name, &texts(view, withheld, row));
+            let tombstone = violation(view, withheld, row, RESOLVED);
+            match self.live_since(Series::DisplacedRow(hash)) {
+                Some(time) if time < committed => lines.push(tombstone.line(sink_id)),
+                Some(_) => lines.push(displacement_line(sink_id, tombstone)),
+                None => {}
+            }
+        }
+        lines
+    }
+
+    /// Returns the timestamp of the latest lines in `series`, unless a tombstone has removed them.
+    fn live_since(&self, series: Series) -> Option<Timestamp> {
+        let (time, bytes) = *self.latest.get(&series)?;
+        (bytes > 0).then_some(time)
     }
 
     /// Returns whether an entry with this id is stored.

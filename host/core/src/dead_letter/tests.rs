@@ -360,3 +360,39 @@ fn a_withheld_row_stays_until_a_later_put_of_the_same_values() {
         assert_eq!(Vec::from_iter(times), expected);
     }
 }
+
+#[test]
+fn only_a_committed_displacement_excuses_a_row_that_a_snapshot_withholds() {
+    let view = view(TYPES);
+    let put = |time| {
+        let mut chunk = Chunk::new(0, view.columns.iter().map(|c| &c.ty));
+        let decoder = decoder_for(TYPES, Envelope::Upsert);
+        decoder.decode(&change(time, 1, "b"), &mut chunk).unwrap();
+        chunk
+    };
+    // The displacement at 10 was never sent if a snapshot follows the frontier 10.
+    for (first_committed, open_letters) in [(11, 0), (10, 1)] {
+        let mut file = index::displacements("s", &view, &put(10));
+        for (committed, snapshot) in [(first_committed, 20), (21, 30)] {
+            let withheld = put(snapshot);
+            let refused = Refused {
+                view: &view,
+                chunk: &withheld,
+                row: 0,
+                is_snapshot: false,
+                is_event: true,
+                category: KEY_VIOLATION,
+                message: WITHHELD,
+                server_message: None,
+            };
+            file.push(refused.line("s"));
+            let mut index = index::Index::default();
+            for line in &file {
+                index.add(&index::parse(line).unwrap());
+            }
+            file.extend(index.displaced_tombstones("s", &view, &withheld, committed));
+            let letters = Letters::parse(str::from_utf8(&file.concat()).unwrap()).unwrap();
+            assert_eq!(letters.entries.len(), open_letters);
+        }
+    }
+}

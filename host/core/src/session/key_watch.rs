@@ -21,7 +21,8 @@
 //!
 //! An event sink would lose a row that leaves the view before it is sent, so each row that is withheld
 //! from such a sink becomes a dead letter. The stream has the values of a single new row. If several
-//! rows change at once, and in a snapshot, the lookup finds them.
+//! rows change at once, and in a snapshot, the lookup finds them. A snapshot also finds `b` above, which
+//! was sent before `a` displaced it, so each displacement is recorded too.
 //!
 //! The host does not remember across a restart which row it delivered. It always picks the row that
 //! sorts first by text, which depends only on the view, so that snapshots, resyncs and repeated
@@ -90,6 +91,9 @@ pub(super) enum Output {
     /// A put of a row that an event sink does not get, and that needs a dead letter. It is reported
     /// in addition to the row of the stream, and consumes no ordinal.
     Withheld(OwnedRow),
+    /// A put of a row that an event sink has had, and that stays in the view behind its key's new
+    /// first row. Like a withheld row, it consumes no ordinal.
+    Displaced(OwnedRow),
 }
 
 pub(super) struct KeyWatch {

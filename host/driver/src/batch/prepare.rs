@@ -5,7 +5,8 @@ use std::sync::{Arc, Mutex};
 
 use mz_sink_core::batch::{PullError, SinkError};
 use mz_sink_core::chunk::Chunk;
-use mz_sink_core::dead_letter::{KEY_VIOLATION, Refused};
+use mz_sink_core::dead_letter::index::displacements;
+use mz_sink_core::dead_letter::{DISPLACED, KEY_VIOLATION, Refused};
 use mz_sink_core::delivery::{BatchKey, DeliveryMode, PieceSize, Settled};
 use mz_sink_core::release::{STREAMED, Segment};
 use mz_sink_core::session::{DeadLetter, Write};
@@ -153,6 +154,11 @@ impl Prepare {
         for part in &parts {
             let chunk = load(part, &self.spill).map_err(io::Error::other)?;
             let view = &views[chunk.view as usize];
+            if dead.message == DISPLACED {
+                self.dead_letters
+                    .amend(&|_, sink_id| displacements(sink_id, view, &chunk))?;
+                continue;
+            }
             let rows = (0..chunk.rows()).zip(&mut positions);
             let rows = rows.filter(|(_, position)| !settled.contains(position));
             let mut rows = rows.map(|(row, _)| Refused {

@@ -1,19 +1,22 @@
 //! Removes the dead letter of a withheld row once the receiver has that row.
 //!
-//! Two records prove a delivery. A committed batch proves it for the rows that it puts. The ledger
+//! Three records prove a delivery. A committed batch proves it for the rows that it puts. The ledger
 //! proves it for the rows that no batch of this worker shows: those that a resync need not send, those
-//! of a streamed snapshot, and those that were committed just before a crash.
+//! of a streamed snapshot, and those that were committed just before a crash. A displacement proves it
+//! for a row that the ledger no longer has, because another row of its key has taken its place.
 //!
 //! Nothing is removed before its delivery, so a failure here loses no row, and does not fail the write.
 
 use std::io;
 
+use mz_sink_core::dead_letter::index::{Index, displacements};
 use mz_sink_core::release::STREAMED;
 use mz_sink_core::session::Write;
+use mz_sink_core::types::View;
 
 use crate::batch::Prepare;
 use crate::disk::blocking;
-use crate::ledger::Ledger;
+use crate::ledger::{Ledger, Withheld};
 
 /// Follows the writes of one worker.
 #[derive(Default)]
@@ -30,8 +33,18 @@ impl WithheldRows {
         write: &Write,
         prepare: &Prepare,
     ) {
-        let cleared = clear_recorded(ledger, &write.info.snapshot_of, write, prepare).await;
-        succeeded(cleared);
+        let committed = write.info.committed.unwrap_or_default();
+        let lines = |index: &Index, sink_id: &str, view: &View, rows: &Withheld| {
+            let mut lines = Vec::new();
+            if rows.can_be_displaced {
+                // The snapshot is about to retract the delivered rows that it withholds.
+                lines.extend(displacements(sink_id, view, &rows.delivered));
+                lines.extend(index.displaced_tombstones(sink_id, view, &rows.others, committed));
+            }
+            lines.extend(index.tombstones(sink_id, view, &rows.delivered));
+            lines
+        };
+        succeeded(amend(ledger, &write.info.snapshot_of, write, prepare, lines).await);
     }
 
     /// Ends a write that has committed.
@@ -50,8 +63,11 @@ impl WithheldRows {
             // The write has only claimed the sink, so the next one consults the ledger.
             return;
         };
+        let lines = |index: &Index, sink_id: &str, view: &View, rows: &Withheld| {
+            index.tombstones(sink_id, view, &rows.delivered)
+        };
         if succeeded(clear_written(write, prepare))
-            && succeeded(clear_recorded(ledger, &views, write, prepare).await)
+            && succeeded(amend(ledger, &views, write, prepare, lines).await)
         {
             self.cleared_until = Some(write.next.clone());
         }
@@ -64,18 +80,20 @@ fn clear_written(write: &Write, prepare: &Prepare) -> io::Result<()> {
     for segment in &write.segments {
         if segment.id != STREAMED && letters.has_withheld_rows()? {
             let rows = blocking(|| prepare.rows_of(segment)).map_err(io::Error::other)?;
-            letters.clear_withheld_rows(&write.views[segment.view as usize], &rows)?;
+            let view = &write.views[segment.view as usize];
+            letters.amend(&|index, sink_id| index.tombstones(sink_id, view, &rows))?;
         }
     }
     Ok(())
 }
 
-/// Removes the dead letters of `views` whose rows the ledger shows at the receiver.
-async fn clear_recorded(
+/// Compares the withheld rows of each of `views` with the ledger, and stores the resulting `lines`.
+async fn amend(
     ledger: Option<&mut Ledger>,
     views: &[u32],
     write: &Write,
     prepare: &Prepare,
+    lines: impl Fn(&Index, &str, &View, &Withheld) -> Vec<Vec<u8>>,
 ) -> io::Result<()> {
     let letters = &prepare.dead_letters;
     let Some(ledger) = ledger else {
@@ -86,9 +104,10 @@ async fn clear_recorded(
             break;
         }
         let view = &write.views[*index as usize];
-        let delivered = ledger.delivered_withheld_rows(view, write.info.upper).await;
-        let delivered = delivered.map_err(|error| io::Error::other(error.to_string()))?;
-        letters.clear_withheld_rows(view, &delivered)?;
+        let rows = ledger.withheld_rows(view, write.info.upper).await;
+        if let Some(rows) = rows.map_err(|error| io::Error::other(error.to_string()))? {
+            letters.amend(&|index, sink_id| lines(index, sink_id, view, &rows))?;
+        }
     }
     Ok(())
 }

@@ -52,6 +52,7 @@ pub(crate) use overtaken::LateDeletes;
 pub(crate) use spool::is_spooled;
 pub use store::{LedgerStore, StoreError, StoreFuture, StoredManifest, Update};
 pub(crate) use tee::Tee;
+pub(crate) use withheld::Withheld;
 
 use crate::batch::{BatchReader, PulledChunks};
 use doubt::Replayed;

@@ -2,32 +2,41 @@
 
 use mz_sink_core::chunk::Chunk;
 use mz_sink_core::ledger::{Entries, Layout, RowCodec, State, reduce};
-use mz_sink_core::types::{CLOSED, Frontier, View};
+use mz_sink_core::types::{CLOSED, Envelope, Frontier, View};
 use mz_sink_replay::events::push_change;
 
 use super::letters::letters_of;
 use super::{Error, Ledger};
 
+/// The puts of the rows that have dead letters as withheld rows.
+pub(crate) struct Withheld {
+    /// The rows that the ledger shows at the receiver.
+    pub(crate) delivered: Chunk,
+    pub(crate) others: Chunk,
+    /// Whether the sink retracts a delivered row when another row of its key sorts before it.
+    pub(crate) can_be_displaced: bool,
+}
+
 impl Ledger {
-    /// Returns the rows that were withheld from `view` before `upper`, and that the receiver has now.
-    pub(crate) async fn delivered_withheld_rows(
+    /// Returns the rows that were withheld from `view` before `upper`, or `None` if the ledger cannot
+    /// tell which of them the receiver has.
+    pub(crate) async fn withheld_rows(
         &mut self,
         view: &View,
         upper: Frontier,
-    ) -> Result<Chunk, Error> {
-        let mut withheld = Chunk::new(0, view.columns.iter().map(|c| &c.ty));
-        let mut delivered = withheld.empty_like();
+    ) -> Result<Option<Withheld>, Error> {
         // A pending batch was checked before its first attempt. A missing ledger proves nothing.
         if self.unavailable.is_some() || self.pending.is_some() || self.log.peek().await.is_err() {
-            return Ok(delivered);
+            return Ok(None);
         }
         let Some(table) = self.log.manifest.tables.get(&view.name).cloned() else {
-            return Ok(delivered);
+            return Ok(None);
         };
         let layout = Layout::of(view, self.envelope).with_digests_of(&table.layout);
         if layout != table.layout {
-            return Ok(delivered);
+            return Ok(None);
         }
+        let mut withheld = Chunk::new(0, view.columns.iter().map(|c| &c.ty));
         for letter in letters_of(&self.dead_letters, view)? {
             if letter.is_withheld() && letter.change.time < upper {
                 push_change(&mut withheld, view, self.envelope, &letter);
@@ -39,12 +48,20 @@ impl Ledger {
             codec.key(&withheld, row, key);
         }
         let found = self.log.look_up(&table.runs, &keys).await?;
+        let mut delivered = withheld.empty_like();
+        let mut others = withheld.empty_like();
         for (row, entries) in found.iter().enumerate() {
             if has_row(entries, codec.version(&withheld, row).state) {
                 delivered.push_from(&withheld, row);
+            } else {
+                others.push_from(&withheld, row);
             }
         }
-        Ok(delivered)
+        Ok(Some(Withheld {
+            delivered,
+            others,
+            can_be_displaced: self.envelope == Envelope::Diff,
+        }))
     }
 }
 

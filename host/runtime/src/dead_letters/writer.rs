@@ -6,12 +6,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use mz_sink_checkpoints::TableDeadLetters;
 use mz_sink_config::Config;
-use mz_sink_core::chunk::Chunk;
 use mz_sink_core::dead_letter::Refused;
 use mz_sink_core::duplicates::ResolvedViolations;
 use mz_sink_core::types::Guarantee;
-use mz_sink_core::types::View;
-use mz_sink_driver::{DeadLetters, FileDeadLetters, LogDeadLetters};
+use mz_sink_driver::{Amendment, DeadLetters, FileDeadLetters, LogDeadLetters};
 
 use super::NO_STORE;
 use super::delivered::open::OpenKeys;
@@ -139,7 +137,7 @@ impl DeadLetters for WorkerDeadLetters {
         self.open()?.has_withheld_rows()
     }
 
-    fn clear_withheld_rows(&self, view: &View, delivered: &Chunk) -> io::Result<()> {
-        self.open()?.clear_withheld_rows(view, delivered)
+    fn amend(&self, amendment: Amendment<'_>) -> io::Result<()> {
+        self.open()?.amend(amendment)
     }
 }

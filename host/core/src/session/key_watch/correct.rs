@@ -165,6 +165,14 @@ impl KeyWatch {
             (WatchMode::FirstRow, before, after) => {
                 rows.extend(before.iter().map(|row| self.found_row("-1", row, names)));
                 rows.extend(after.iter().map(|row| self.found_row("1", row, names)));
+                if let Some(before) = before
+                    && found.before_remains
+                    && self.keeps_withheld_rows
+                {
+                    self.duplicates.note_displacement(found.id);
+                    let displaced = self.found_row("1", before, names);
+                    self.ready.push_back(Output::Displaced(displaced));
+                }
             }
             (_, _, Some(after)) => rows.push(self.found_row("upsert", after, names)),
             (_, _, None) => {

@@ -38,6 +38,7 @@ struct Duplicate {
     since: Timestamp,
     changed_at: Option<Timestamp>,
     has_letter: bool,
+    has_displacement: bool,
 }
 
 struct Transition {
@@ -157,13 +158,14 @@ impl Duplicates {
                     since: next.time,
                     changed_at: None,
                     has_letter: false,
+                    has_displacement: false,
                 };
                 self.duplicated.insert(next.id, duplicate);
             } else if let Some(ended) = self.duplicated.remove(&next.id) {
                 self.recovered
                     .extend((next.time == time).then_some(next.id));
                 self.letters -= usize::from(ended.has_letter);
-                if ended.has_letter || ended.since == self.as_of {
+                if ended.has_letter || ended.has_displacement || ended.since == self.as_of {
                     self.resolved.insert(ended.key, next.time);
                 }
             }
@@ -199,6 +201,14 @@ impl Duplicates {
         Change {
             is_first: duplicate.since == self.time && self.time > self.as_of,
             needs_letter: duplicate.has_letter,
+        }
+    }
+
+    /// Notes that a row of a duplicated key is recorded as displaced, so that the record ends with the
+    /// duplication even if the key has no dead letter.
+    pub(super) fn note_displacement(&mut self, id: KeyId) {
+        if let Some(duplicate) = self.duplicated.get_mut(&id) {
+            duplicate.has_displacement = true;
         }
     }
 

@@ -72,6 +72,8 @@ pub(super) struct KeyRequest {
     pub(super) before: Option<OwnedRow>,
     /// The key's first row at the lookup's timestamp, in the object's column order.
     pub(super) after: Option<OwnedRow>,
+    /// Whether the row `before` is still in the view at the lookup's timestamp.
+    pub(super) before_remains: bool,
 }
 
 impl KeyRequest {
@@ -256,12 +258,17 @@ impl Lookup {
             return;
         };
         let request = &mut self.requests[position];
+        let found = values(row, self.width);
+        if self.state == State::ScanningAfter
+            && let Some(before) = &request.before
+        {
+            request.before_remains |= values(row, self.width).eq(values(before, self.width));
+        }
         let first = match self.state {
             State::ScanningBefore if request.needs_before => &mut request.before,
             State::ScanningAfter => &mut request.after,
             _ => return,
         };
-        let found = values(row, self.width);
         let order = first
             .as_ref()
             .map(|first| found.clone().cmp(values(first, self.width)));

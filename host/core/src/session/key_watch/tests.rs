@@ -23,6 +23,8 @@ struct Script {
     letters: usize,
     /// The values of the withheld rows.
     withheld: Vec<String>,
+    /// The values of the displaced rows.
+    displaced: Vec<String>,
     next_ordinal: u32,
 }
 
@@ -60,6 +62,7 @@ impl Script {
             delivered: Vec::new(),
             letters: 0,
             withheld: Vec::new(),
+            displaced: Vec::new(),
             next_ordinal: 0,
         };
         script.watch.keeps_withheld_rows = mode != WatchMode::Replace;
@@ -85,6 +88,10 @@ impl Script {
                 Output::Withheld(row) => {
                     let value = str::from_utf8(row.get(DATA + 1).unwrap()).unwrap();
                     self.withheld.push(value.into());
+                }
+                Output::Displaced(row) => {
+                    let value = str::from_utf8(row.get(DATA + 1).unwrap()).unwrap();
+                    self.displaced.push(value.into());
                 }
             }
         }
@@ -222,9 +229,14 @@ fn a_reload_takes_one_scan_and_keeps_order_and_ordinals() {
 
 #[test]
 fn a_lookup_reports_each_new_row_that_the_sink_does_not_get_once() {
-    for (mode, change, expected) in [
-        (WatchMode::Withhold, "key_violation", &["d", "a", "c"][..]),
-        (WatchMode::FirstRow, "1", &["d", "c"]),
+    for (mode, change, expected, displaced) in [
+        (
+            WatchMode::Withhold,
+            "key_violation",
+            &["d", "a", "c"][..],
+            &[][..],
+        ),
+        (WatchMode::FirstRow, "1", &["d", "c"], &["b"]),
     ] {
         let mut script = Script::new(mode, ColumnType::Int32);
         let keys = numbers(1);
@@ -237,6 +249,7 @@ fn a_lookup_reports_each_new_row_that_the_sink_does_not_get_once() {
         }
         script.respond(&keys, "c").unwrap();
         assert_eq!(script.withheld, expected);
+        assert_eq!(script.displaced, displaced);
     }
 }
 

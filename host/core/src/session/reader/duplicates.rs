@@ -9,7 +9,7 @@ use std::sync::Arc;
 use super::Reader;
 use crate::chunk::Chunk;
 use crate::cut::Taken;
-use crate::dead_letter::{KEY_VIOLATION, WITHHELD};
+use crate::dead_letter::{DISPLACED, KEY_VIOLATION, WITHHELD};
 use crate::decode::DecodeError;
 use crate::duplicates::{Key, ResolvedViolations};
 use crate::ledger::{Layout, RowCodec};
@@ -59,7 +59,21 @@ impl Reader {
         Ok(())
     }
 
+    /// Records the put of a row that has made way for another row of its key.
+    pub(super) fn report_displaced(&mut self, row: &Chunk, cx: &mut Context) {
+        let view = row.view as usize;
+        let displaced = &mut self.streams[view].displaced;
+        let displaced = displaced.get_or_insert_with(|| row.empty_like());
+        displaced.push_from(row, 0);
+        if displaced.byte_len() >= CHUNK_BYTES {
+            self.write_letters(view, cx);
+        }
+    }
+
     fn write_letters(&mut self, view: usize, cx: &mut Context) {
+        if let Some(rows) = self.streams[view].displaced.take() {
+            cx.push(dead_letters(rows, &self.views, DISPLACED.into()));
+        }
         if let Some(rows) = self.streams[view].violations.take() {
             cx.push(key_violations(rows, &self.views, self.watch_mode(view)));
         }
@@ -123,17 +137,22 @@ impl Reader {
     pub(super) fn take_duplicates(&mut self, taken: &Taken, reload: &mut Reload, cx: &mut Context) {
         for index in &taken.snapshot_of {
             let keys = self.streams[*index as usize].duplicates.take();
-            reload.duplicates.extend(keys.map(|keys| (*index, keys)));
             // A ledger rebuild writes no rows to the target, so it resolves no violation.
             if let Some(time) = taken.snapshot_at
                 && self.spec.keeps_duplicated_keys()
                 && !reload.is_rebuild
             {
                 let view = &self.views[*index as usize];
-                let resolved =
+                let mut resolved =
                     ResolvedViolations::before_snapshot(&self.config.sink_id, view, time);
+                if let Some(keys) = &keys
+                    && self.config.envelope == Envelope::Diff
+                {
+                    resolved.keep_displacements(view, keys);
+                }
                 cx.push(Command::ClearViolations(resolved));
             }
+            reload.duplicates.extend(keys.map(|keys| (*index, keys)));
         }
     }
 }

@@ -40,6 +40,8 @@ pub(super) struct ViewStream {
     pub(super) violations: Option<Chunk>,
     /// The withheld rows whose dead letters are not written yet.
     pub(super) withheld: Option<Chunk>,
+    /// The displaced rows that are not recorded yet.
+    pub(super) displaced: Option<Chunk>,
     pub(super) reservation: Reservation,
     /// Whether the scan's next subscription is due to start, but has not requested its memory
     /// reservation yet.
@@ -63,6 +65,7 @@ impl ViewStream {
             duplicates: None,
             violations: None,
             withheld: None,
+            displaced: None,
             reservation: Reservation::new(index),
             is_due: false,
             readable: Readable::Held,
@@ -81,6 +84,7 @@ impl ViewStream {
         }
         self.violations = None;
         self.withheld = None;
+        self.displaced = None;
         self.decoder = None;
         self.scan = None;
     }
@@ -265,21 +269,25 @@ impl Reader {
                 }
                 Some(Output::Violation(time, key)) => self.report_key(view, time, &key, cx)?,
                 Some(Output::Withheld(row)) => {
-                    self.report_withheld(view, &row, row.withheld_ordinal(), cx)?;
+                    let put = self.decode_aside(view, &row, row.withheld_ordinal())?;
+                    self.report_violation(&put, cx)?;
+                }
+                Some(Output::Displaced(row)) => {
+                    let put = self.decode_aside(view, &row, row.withheld_ordinal())?;
+                    self.report_displaced(&put, cx);
                 }
                 None => return self.end_if_drained(view, cx),
             }
         }
     }
 
-    /// Records the put of a row that the sink does not get.
-    fn report_withheld(
+    /// Decodes a row for the dead-letter store. The row does not enter the backlog.
+    fn decode_aside(
         &mut self,
         index: usize,
         row: &impl Fields,
         ordinal: u32,
-        cx: &mut Context,
-    ) -> Result<(), SourceError> {
+    ) -> Result<Chunk, SourceError> {
         let view = &self.views[index];
         let broken = |error| stream_error(index, error, &self.config);
         let decoder = self.streams[index].decoder(view, &self.config, &self.spec);
@@ -289,7 +297,7 @@ impl Reader {
         decoded.map_err(|error| broken(StreamError::from(error).at(decoder, row)))?;
         chunk.timestamps[0] = self.letter_time(index, chunk.timestamps[0]);
         chunk.ordinals[0] = ordinal;
-        Ok(self.report_violation(&chunk, cx)?)
+        Ok(chunk)
     }
 
     fn accept(

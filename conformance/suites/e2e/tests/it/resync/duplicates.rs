@@ -116,18 +116,18 @@ async fn duplicates_come_and_go(site: Site, settings: &str) {
     site.delete_rows("v = 'c'").await;
     site.world.lose_history(ORDERS).await.unwrap();
     let mut host = site.start("run");
-    expect(&mut host, "3:>x", "3:c>x", [3, 4]).await;
+    expect(&mut host, "3:>x", "3:c>x", [3, 3]).await;
 
     site.command("resnapshot --yes", 0).await;
     host.until("an event", async |_| !site.receiver.received().is_empty())
         .await;
-    expect(&mut host, "1:>new 3:>x", "1:>new 2:>B 3:>x 4:>d", [3, 4]).await;
+    expect(&mut host, "1:>new 3:>x", "1:>new 2:>B 3:>x 4:>d", [3, 3]).await;
 
     // The new view has a proved key, so nothing watches it.
     site.recreate("AS SELECT k, max(v) AS v FROM data.blue WHERE k <> 2 GROUP BY k")
         .await;
     host.until_logged_times("resynced", 2).await;
-    expect(&mut host, "2:>deleted 4:>y", "2:B>deleted 4:d>y", [2, 1]).await;
+    expect(&mut host, "2:>deleted 4:>y", "2:B>deleted 4:d>y", [2, 0]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -204,8 +204,7 @@ async fn a_resync_does_not_retract_the_second_row_that_was_sent_without_a_watch(
     drop(site.receiver.take_received());
     site.configure_webhook(&[PAIRED]);
     site.delete_rows("v = 'c'").await;
-    // The second resync withholds the row `new`, which the ledger no longer shows at the receiver.
-    for (events, letters) in [("1:new>a 3:c>x", 2), ("", 3)] {
+    for (events, letters) in [("1:new>a 3:c>x", 2), ("", 2)] {
         site.world.lose_history(ORDERS).await.unwrap();
         let mut host = site.start("run");
         assert_eq!(site.outcome(&mut host).await, (events.into(), letters));

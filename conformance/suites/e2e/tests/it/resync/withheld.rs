@@ -62,9 +62,9 @@ impl Site {
     }
 
     /// Runs the sink once, after the history of its view was lost.
-    async fn resync_once(&self) {
+    async fn resync_once(&self, code: i32) {
         self.world.lose_history(ORDERS).await.unwrap();
-        let output = self.catch_up().await;
+        let output = self.command("run --once", code).await;
         assert!(output.contains("resynced"), "{output}");
     }
 }
@@ -83,7 +83,7 @@ async fn rows_come_and_go(settings: &[&str]) {
     assert_eq!(site.sent_values(), ["a", "deleted"]);
     assert_eq!(site.kept_values("").await, ["secret b", "secret c"]);
 
-    site.resync_once().await;
+    site.resync_once(4).await;
     site.command("resnapshot --yes", 0).await;
     site.command("run --once", 4).await;
     site.sent_values();
@@ -144,7 +144,7 @@ async fn rows_that_arrive_together_are_kept_and_replayed_with_distinct_keys() {
     host.kill_9().unwrap();
     assert_eq!(site.kept_values("").await, ["x", "y", "z"]);
     site.receiver.refuse(|_| None);
-    site.resync_once().await;
+    site.resync_once(4).await;
     assert_eq!(site.sent_values(), ["y"]);
     assert_eq!(site.kept_values("").await, ["x", "z"]);
 
@@ -179,12 +179,12 @@ async fn snapshots_and_resyncs_keep_only_the_rows_that_were_never_sent() {
 
             site.insert_rows("(2, 'y'), (3, 'z')").await;
             for _ in 0..2 {
-                site.resync_once().await;
+                site.resync_once(4).await;
                 let expected = [of_snapshot, &["y", "z"]].concat();
                 assert_eq!(site.kept_values("").await, expected);
             }
             site.delete_rows("v = 'x' OR v = 'b' OR k = 3").await;
-            site.resync_once().await;
+            site.resync_once(4).await;
             assert_eq!(site.kept_values("").await, ["x", "z"]);
         }
     }
@@ -206,13 +206,59 @@ async fn a_reload_between_runs_leaves_no_dead_letter() {
         site.sql(&["INSERT INTO data.loads VALUES (1, 'same', 2), (2, 'reloaded', 2)"])
             .await;
         for _ in 0..2 {
-            site.resync_once().await;
+            site.resync_once(4).await;
             assert_eq!(site.kept_values("").await, ["reloaded"]);
         }
         site.sql(&["DELETE FROM data.loads WHERE load = 1"]).await;
-        site.resync_once().await;
+        site.resync_once(0).await;
         assert!(site.json_of("dlq list --json").await.is_empty());
     }
+}
+
+/// Reloads two keys with rows that sort before the delivered ones. The first is displaced in a running
+/// worker, and the second in a resync.
+async fn displace_rows(settings: &str) {
+    let site = Site::with_webhook(&[PAIRED, settings]).await;
+    let mut host = site.start("run");
+    site.committed(&mut host).await;
+    site.insert_rows("(2, 'B')").await;
+    site.committed(&mut host).await;
+    host.kill_9().unwrap();
+    site.insert_rows("(3, 'C')").await;
+    for _ in 0..3 {
+        site.resync_once(4).await;
+        assert!(site.kept_values("").await.is_empty());
+    }
+    assert_eq!(site.sent_values(), ["B", "C"]);
+
+    // A row that was never sent is kept, although it takes the place of one that was.
+    site.delete_rows("v = 'b'").await;
+    site.insert_rows("(2, 'z')").await;
+    site.resync_once(4).await;
+    assert_eq!(site.kept_values("").await, ["z"]);
+    site.delete_rows("v = 'B' OR v = 'c'").await;
+    site.resync_once(0).await;
+    assert!(site.json_of("dlq list --json").await.is_empty());
+
+    // The displacement has ended with the duplicate, so it does not excuse the row's return.
+    site.insert_rows("(3, 'c')").await;
+    site.resync_once(4).await;
+    assert_eq!(site.kept_values("").await, ["c"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
+async fn a_resync_keeps_no_row_that_was_sent_before_another_displaced_it() {
+    displace_rows("").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
+async fn a_dead_letter_table_records_displaced_rows_too() {
+    let database = postgres_server::database().await.unwrap();
+    let url = database.url();
+    let settings = format!("dead_letter.store = 'postgres:state'\npostgres.state.url = '{url}'");
+    displace_rows(&settings).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -292,7 +338,7 @@ async fn a_rejected_event_of_a_resync_outlasts_the_next_one_of_its_key() {
     for value in ["bad", "bad again"] {
         site.sql(&[&format!("UPDATE data.blue SET v = '{value}' WHERE k = 1")])
             .await;
-        site.resync_once().await;
+        site.resync_once(4).await;
     }
     site.command("resnapshot --yes", 0).await;
     site.command("run --once", 4).await;
