@@ -30,10 +30,10 @@ pub const KEY_VIOLATION: &str = "key-violation";
 pub const WITHHELD: &str =
     "another row has this key, so this row was not sent: source.key must be unique";
 
-/// The message of a *displacement*: a line which records that the receiver has had a row, until
-/// another row of the same key took its place. A snapshot withholds such a row like any other, but it
-/// needs no dead letter. Displacements are never listed, and end when their key is unique again.
-pub const DISPLACED: &str = "this row was sent, and then another row with its key took its place";
+/// The message of a *displacement*: a line which records that the receiver has had a row of a
+/// duplicated key, once the ledger no longer shows that. A snapshot withholds such a row like any other,
+/// but it needs no dead letter. Displacements are never listed, and end when their key is unique again.
+pub const DISPLACED: &str = "this row was sent before another row had its key";
 
 /// A rejected row that is about to be stored as a dead letter.
 #[derive(Clone, Copy, Debug)]
@@ -288,6 +288,8 @@ impl ReadError {
 pub struct Letters {
     /// The dead letters in file order, without duplicates and superseded entries.
     pub entries: Vec<Entry>,
+    /// The live [displacements](DISPLACED), which are not dead letters, but must outlast a rewrite.
+    pub displacements: Vec<Entry>,
     /// The last line, if its write was interrupted. Its row was never acknowledged as rejected, so
     /// it will be delivered again. A line that lacks only its newline counts as complete.
     pub fragment: Option<String>,
@@ -314,18 +316,25 @@ impl Letters {
                 }
                 entry => entry?,
             };
-            if index.add(&entry) && !entry.displaced {
+            if index.add(&entry) {
                 letters.entries.push(entry);
             }
         }
         letters.entries.retain(|entry| !index.is_superseded(entry));
+        let displacements = letters.entries.extract_if(.., |entry| entry.displaced);
+        letters.displacements = displacements.collect();
         Ok(letters)
+    }
+
+    /// Returns the dead letters, followed by the displacements.
+    pub fn lines(&self) -> impl Iterator<Item = &Entry> {
+        self.entries.iter().chain(&self.displacements)
     }
 
     /// Returns the file contents with only the entries for which `keeps` is true, followed by any
     /// incomplete last line.
     pub fn text(&self, keeps: impl Fn(&Entry) -> bool) -> String {
-        let kept = self.entries.iter().filter(|entry| keeps(entry));
+        let kept = self.lines().filter(|entry| keeps(entry));
         let kept = kept.map(|entry| format!("{}\n", entry.line));
         kept.chain(self.fragment.clone()).collect()
     }

@@ -261,7 +261,7 @@ pub(crate) fn spawn<S: Sink>(
                             check_snapshot(&writer.policy, &last, &batch, plan.as_ref())?;
                         }
                         let ledger = writer.ledger.as_mut();
-                        WithheldRows::before_write(ledger, &batch, &prepare).await;
+                        WithheldRows::before_write(ledger, plan.as_ref(), &batch, &prepare).await;
                         writer.write(origin, &batch, &prepare).await?;
                         let ledger = writer.ledger.as_mut();
                         withheld.after_commit(ledger, &batch, &prepare).await;

@@ -89,8 +89,10 @@ impl FollowUps {
         }
         for group in events {
             for entry in &group.entries {
-                // A withheld row may be one of the rows that its duplicated key has now.
-                let is_unread = follow_ups.unread.contains(&entry.id) && !entry.is_withheld();
+                // With plain events, a duplicated key's remaining row is sent once the key is unique.
+                // With previous rows, later events assume that the receiver has the key's first row.
+                let follows_later = entry.is_withheld() && !pairs_rows;
+                let is_unread = follow_ups.unread.contains(&entry.id) && !follows_later;
                 if is_unread || follow_ups.rows.contains_key(&entry.id) {
                     group.stays.insert(entry.id.clone(), Stays::NoFollowUp);
                 }
@@ -114,7 +116,8 @@ impl FollowUps {
                 let key = keys::correlation_key(sink_id, view, &chunk, row);
                 let aliases = group.stands_for.get(&key).into_iter().flatten();
                 let names = Vec::from_iter(aliases.chain([&key]));
-                if names.iter().any(|name| letters.contains(name)) {
+                let has_letter = names.iter().any(|name| letters.contains(name));
+                if has_letter && !group.stays.contains_key(&key) {
                     of_letters.push_from(&chunk, row);
                 }
                 for mut event in names.iter().filter_map(|name| placeholders.remove(*name)) {

@@ -60,6 +60,8 @@ pub struct ViewReplay {
     just_duplicated: BTreeSet<String>,
     rows: Chunk,
     stays: BTreeMap<String, Stays>,
+    /// The keys in `stays` whose first rows are in `rows` all the same, to follow replayed events.
+    followed: BTreeSet<String>,
 }
 
 impl ViewReplay {
@@ -110,6 +112,7 @@ impl ViewReplay {
             view: view.clone(),
             entries,
             stays: BTreeMap::new(),
+            followed: BTreeSet::new(),
         })
     }
 
@@ -243,7 +246,7 @@ impl ViewReplay {
         let mut rows = self.rows.empty_like();
         for row in 0..self.rows.rows() {
             let key = keys::correlation_key(&self.sink_id, &self.view, &self.rows, row);
-            if !self.stays.contains_key(&key) {
+            if !self.stays.contains_key(&key) || self.followed.contains(&key) {
                 rows.push_from(&self.rows, row);
             }
         }

@@ -224,13 +224,13 @@ impl ViewRead {
             Stage::Idle => return Err(StreamError::EndedBeforeStart.into()),
             Stage::Keys(replay) if replay.has_exact_rows() => replay,
             Stage::Keys(_) => return self.read_whole(),
-            Stage::Whole(replay) => match replay.duplicates() {
-                Some(first) if self.options.writes_first_rows => {
+            Stage::Whole(replay) => match self.first_rows(&replay) {
+                Some(first) => {
                     self.config.envelope = Envelope::Diff;
                     let as_of = replay.as_of;
                     return Ok(self.subscribe(Stage::FirstRows(replay, first.into()), as_of));
                 }
-                _ => replay,
+                None => replay,
             },
             Stage::FirstRows(mut replay, first) => {
                 replay.add_first_rows(*first);
@@ -243,6 +243,17 @@ impl ViewRead {
             }
         };
         Ok(Step::Done(replay.finish()?.into()))
+    }
+
+    /// Returns a collector for the duplicated keys whose first rows are written, if there are any.
+    fn first_rows(&self, replay: &ViewReplay) -> Option<FirstRows> {
+        if self.options.writes_first_rows {
+            replay.duplicates()
+        } else if self.options.pairs_rows {
+            replay.duplicates_to_follow()
+        } else {
+            None
+        }
     }
 
     /// Returns the read that replaces a failed subscription, or `None` if the error is final.

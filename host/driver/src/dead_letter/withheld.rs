@@ -3,13 +3,14 @@
 //! Three records prove a delivery. A committed batch proves it for the rows that it puts. The ledger
 //! proves it for the rows that no batch of this worker shows: those that a resync need not send, those
 //! of a streamed snapshot, and those that were committed just before a crash. A displacement proves it
-//! for a row that the ledger no longer has, because another row of its key has taken its place.
+//! for a row that the ledger no longer has, because its key is duplicated.
 //!
 //! Nothing is removed before its delivery, so a failure here loses no row, and does not fail the write.
 
 use std::io;
 
 use mz_sink_core::dead_letter::index::{Index, displacements};
+use mz_sink_core::ledger::Plan;
 use mz_sink_core::release::STREAMED;
 use mz_sink_core::session::Write;
 use mz_sink_core::types::View;
@@ -30,17 +31,20 @@ impl WithheldRows {
     /// receiver got before. Only the ledger knows that row, and only until it records the snapshot.
     pub(crate) async fn before_write(
         ledger: Option<&mut Ledger>,
+        plan: Option<&Plan>,
         write: &Write,
         prepare: &Prepare,
     ) {
+        if let (Some(ledger), Some(plan)) = (&ledger, plan)
+            && ledger.has_recorded(plan)
+        {
+            return;
+        }
         let committed = write.info.committed.unwrap_or_default();
         let lines = |index: &Index, sink_id: &str, view: &View, rows: &Withheld| {
-            let mut lines = Vec::new();
-            if rows.can_be_displaced {
-                // The snapshot is about to retract the delivered rows that it withholds.
-                lines.extend(displacements(sink_id, view, &rows.delivered));
-                lines.extend(index.displaced_tombstones(sink_id, view, &rows.others, committed));
-            }
+            // The ledger is about to forget the delivered rows that the snapshot withholds.
+            let mut lines = displacements(sink_id, view, &rows.delivered);
+            lines.extend(index.displaced_tombstones(sink_id, view, &rows.others, committed));
             lines.extend(index.tombstones(sink_id, view, &rows.delivered));
             lines
         };

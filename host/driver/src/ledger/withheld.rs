@@ -1,8 +1,8 @@
 //! Finds the withheld rows that an event sink has delivered, although they have dead letters.
 
 use mz_sink_core::chunk::Chunk;
-use mz_sink_core::ledger::{Entries, Layout, RowCodec, State, reduce};
-use mz_sink_core::types::{CLOSED, Envelope, Frontier, View};
+use mz_sink_core::ledger::{Entries, Layout, Plan, RowCodec, State, reduce};
+use mz_sink_core::types::{CLOSED, Frontier, View};
 use mz_sink_replay::events::push_change;
 
 use super::letters::letters_of;
@@ -13,11 +13,15 @@ pub(crate) struct Withheld {
     /// The rows that the ledger shows at the receiver.
     pub(crate) delivered: Chunk,
     pub(crate) others: Chunk,
-    /// Whether the sink retracts a delivered row when another row of its key sorts before it.
-    pub(crate) can_be_displaced: bool,
 }
 
 impl Ledger {
+    /// Returns whether an earlier attempt has recorded the batch of `plan`.
+    pub(crate) fn has_recorded(&self, plan: &Plan) -> bool {
+        let pending = self.pending.as_ref();
+        pending.is_some_and(|pending| pending.plan.tag == plan.tag)
+    }
+
     /// Returns the rows that were withheld from `view` before `upper`, or `None` if the ledger cannot
     /// tell which of them the receiver has.
     pub(crate) async fn withheld_rows(
@@ -25,8 +29,8 @@ impl Ledger {
         view: &View,
         upper: Frontier,
     ) -> Result<Option<Withheld>, Error> {
-        // A pending batch was checked before its first attempt. A missing ledger proves nothing.
-        if self.unavailable.is_some() || self.pending.is_some() || self.log.peek().await.is_err() {
+        // A missing ledger proves nothing.
+        if self.unavailable.is_some() || self.log.peek().await.is_err() {
             return Ok(None);
         }
         let Some(table) = self.log.manifest.tables.get(&view.name).cloned() else {
@@ -57,11 +61,7 @@ impl Ledger {
                 others.push_from(&withheld, row);
             }
         }
-        Ok(Some(Withheld {
-            delivered,
-            others,
-            can_be_displaced: self.envelope == Envelope::Diff,
-        }))
+        Ok(Some(Withheld { delivered, others }))
     }
 }
 

@@ -1,15 +1,18 @@
-//! Chooses the row that a repair writes for a duplicated key. It picks the row whose text form
-//! sorts first, as a running sink does when it watches for duplicate keys.
+//! Chooses the row that a repair writes for a duplicated key, or that follows the replay of a withheld
+//! row. It picks the row whose text form sorts first, as a running sink does when it watches for
+//! duplicate keys.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use mz_sink_core::chunk::{Chunk, Value};
+use mz_sink_core::dead_letter::WITHHELD;
 use mz_sink_core::decode::{Decoded, Decoder, Fields};
 use mz_sink_core::release::StreamError;
 use mz_sink_core::types::{Envelope, Timestamp, View};
 use mz_sink_core::{keys, text};
 
 use super::{ReplayError, Stays, ViewReplay, kept};
+use crate::follow_up::is_placeholder;
 
 /// Collects the first row of each duplicated key of a [`ViewReplay`]. The caller reads the same
 /// timestamps again with the diff envelope, which shows every row of a key.
@@ -22,6 +25,8 @@ pub(crate) struct FirstRows {
     /// Maps each correlation key to the text values of its first row in sort order, among the rows
     /// read so far.
     rows: BTreeMap<String, Option<Vec<Option<String>>>>,
+    /// Whether the rows only follow replayed events, so that their keys keep their dead letters.
+    only_follows: bool,
 }
 
 impl FirstRows {
@@ -74,7 +79,19 @@ impl ViewReplay {
             as_of: self.as_of,
             scratch: self.rows.empty_like(),
             rows,
+            only_follows: false,
         })
+    }
+
+    /// Like [`Self::duplicates`], but only for the keys whose last replayed event is a withheld row.
+    pub(crate) fn duplicates_to_follow(&self) -> Option<FirstRows> {
+        let mut first = self.duplicates()?;
+        let withheld = self.entries.iter();
+        let withheld = withheld.filter(|entry| is_placeholder(entry) && entry.message == WITHHELD);
+        let keys = BTreeSet::from_iter(withheld.map(|entry| &entry.key));
+        first.rows.retain(|key, _| keys.contains(key));
+        first.only_follows = true;
+        (!first.rows.is_empty()).then_some(first)
     }
 
     /// Adds the collected rows to the replay. A key for which no row was collected keeps its dead
@@ -86,7 +103,12 @@ impl ViewReplay {
             let texts = BTreeMap::from_iter(names.zip(texts));
             let rows = &mut self.rows;
             let view = &self.view;
-            if kept::push(rows, view, Envelope::Upsert, &texts, self.last, "upsert").is_ok() {
+            if kept::push(rows, view, Envelope::Upsert, &texts, self.last, "upsert").is_err() {
+                continue;
+            }
+            if first.only_follows {
+                self.followed.insert(key);
+            } else {
                 self.stays.remove(&key);
             }
         }

@@ -50,7 +50,7 @@ impl LetterStore for OpenTable {
     }
 
     fn retain(&mut self, keeps: &dyn Fn(&Entry) -> bool) -> Result<(), Failure> {
-        let kept = self.letters.entries.iter().filter(|entry| keeps(entry));
+        let kept = self.letters.lines().filter(|entry| keeps(entry));
         let ids = kept.map(|entry| entry.id.as_str()).collect();
         self.table.retain(&ids).map_err(table_failure)
     }

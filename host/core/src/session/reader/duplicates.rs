@@ -145,9 +145,7 @@ impl Reader {
                 let view = &self.views[*index as usize];
                 let mut resolved =
                     ResolvedViolations::before_snapshot(&self.config.sink_id, view, time);
-                if let Some(keys) = &keys
-                    && self.config.envelope == Envelope::Diff
-                {
+                if let Some(keys) = &keys {
                     resolved.keep_displacements(view, keys);
                 }
                 cx.push(Command::ClearViolations(resolved));

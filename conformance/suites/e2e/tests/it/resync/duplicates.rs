@@ -186,7 +186,8 @@ async fn a_sink_gains_a_key_watch_and_a_replay_sends_the_withheld_row() {
         let output = site.command("dlq replay --all --yes", of_key as i32).await;
         let kept = output.matches("1 dead letter kept: several rows").count();
         assert_eq!(kept, of_key, "{output}");
-        assert_eq!(site.receiver.take_received().len(), 1);
+        // With previous rows, the key's first row follows the withheld one.
+        assert_eq!(site.receiver.take_received().len(), 1 + of_key);
 
         site.delete_rows("v = 'b'").await;
         let mut host = site.start("run");

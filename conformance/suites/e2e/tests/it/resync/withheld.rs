@@ -215,6 +215,46 @@ async fn a_reload_between_runs_leaves_no_dead_letter() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
+async fn a_replayed_row_that_then_leaves_its_duplicated_key_does_not_stay_at_the_receiver() {
+    for (format, code) in [("", 0), (PAIRED, 1)] {
+        let site = Site::with_stock_flags(false).await;
+        site.recreate("WITH (RETAIN HISTORY FOR '1h') AS SELECT k, v FROM data.blue")
+            .await;
+        site.configure_webhook(&[format]);
+        site.command("run --once", 0).await;
+        site.sent_values();
+        site.insert_rows("(1, 'm')").await;
+        site.command("run --once", 4).await;
+        site.command("dlq replay --all --yes", code).await;
+        site.delete_rows("v = 'm'").await;
+        site.command("run --once", 0).await;
+        assert_eq!(site.sent_values(), ["m", "a"], "{format}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
+async fn a_resnapshot_or_a_discard_in_a_reload_keeps_no_row_that_was_sent() {
+    for format in FORMATS {
+        let site = Site::with_webhook(&[format]).await;
+        let mut host = site.start("run");
+        site.committed(&mut host).await;
+        site.insert_rows("(2, 'B')").await;
+        site.committed(&mut host).await;
+        site.command("resnapshot --yes", 0).await;
+        host.until_logged("replaces the rows").await;
+        site.committed(&mut host).await;
+        terminate(host).await;
+        site.command("dlq discard --all --yes", 0).await;
+        site.resync_once(4).await;
+        site.delete_rows("v = 'b'").await;
+        site.resync_once(0).await;
+        assert!(site.json_of("dlq list --json").await.is_empty());
+    }
+}
+
 /// Reloads two keys with rows that sort before the delivered ones. The first is displaced in a running
 /// worker, and the second in a resync.
 async fn displace_rows(settings: &str) {
