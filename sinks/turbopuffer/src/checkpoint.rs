@@ -10,6 +10,7 @@
 //! | `retired_at` | when each of them was retired, in milliseconds since 1970 |
 //! | `loading` | namespaces of snapshots that were started; only if the API key cannot list namespaces |
 //! | `has_tenants` | true once `namespace` has been a template, so that there may be a registry |
+//! | `float_numerics` | true if a `numeric` is a float even without typed values; absent if 0.1.9 or older created the document |
 //! | `written_at` | milliseconds since 1970 |
 //!
 //! Every change is a patch that is conditional on the digest, and a patch never creates a document.
@@ -36,6 +37,8 @@ pub(crate) struct ControlDocument {
     id: String,
     /// Whether `namespace` is a template, or has been one.
     pub(crate) has_tenants: Cell<bool>,
+    /// Whether the document lacks `float_numerics`, so that its readers expect a `numeric` to be a string.
+    pub(crate) has_string_numerics: Cell<bool>,
     pub(crate) pointers: Pointers,
     /// The attribute `loading`, as last read or written.
     loading: RefCell<Vec<String>>,
@@ -53,6 +56,7 @@ struct Document {
     #[serde(default)]
     loading: Vec<String>,
     has_tenants: Option<bool>,
+    float_numerics: Option<bool>,
     /// These include the active namespaces.
     #[serde(flatten)]
     others: Map<String, Value>,
@@ -69,6 +73,7 @@ impl ControlDocument {
             namespace,
             id: TextKey::bounded(sink_id, ids::MAX_LEN),
             has_tenants: Cell::new(has_tenants),
+            has_string_numerics: Cell::new(false),
             pointers,
             loading: RefCell::default(),
         }
@@ -187,6 +192,8 @@ impl ControlDocument {
         self.loading.replace(document.loading);
         self.has_tenants
             .update(|known| known || document.has_tenants == Some(true));
+        self.has_string_numerics
+            .set(document.float_numerics != Some(true));
         let times = document.retired_at.into_iter().chain(std::iter::repeat(0));
         let retired = document.retired.into_iter().zip(times);
         Ok(Stored {
@@ -228,6 +235,10 @@ impl ControlDocument {
             }
         };
         request["schema"] = Self::schema(&pointers);
+        if before.is_none() && !self.has_string_numerics.get() {
+            request["upsert_rows"][0]["float_numerics"] = json!(true);
+            request["schema"]["float_numerics"] = json!("bool");
+        }
         if self.has_tenants.get() {
             request["schema"]["has_tenants"] = json!("bool");
         }

@@ -278,9 +278,18 @@ impl<H: Http + Clock + Log> Client<H> {
 
     /// Reads the metadata of a namespace.
     pub(crate) fn metadata(&self, namespace: &str) -> Result<Value, Trouble> {
+        let response = self.send(self.metadata_request(namespace));
+        answered(namespace, response, Operation::Read)
+    }
+
+    /// Starts to read the metadata of a namespace.
+    pub(crate) fn start_metadata(&self, namespace: &str) -> Pending<H::Exchange> {
+        self.start(self.metadata_request(namespace), namespace, Operation::Read)
+    }
+
+    fn metadata_request(&self, namespace: &str) -> Request {
         let path = format!("/v2/namespaces/{namespace}/metadata");
-        let request = self.request("GET", &path, Vec::new());
-        answered(namespace, self.send(request), Operation::Read)
+        self.request("GET", &path, Vec::new())
     }
 
     /// Deletes namespaces. Returns false if none of them existed.

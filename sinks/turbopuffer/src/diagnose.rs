@@ -86,11 +86,10 @@ fn is_refusal(trouble: &Trouble) -> bool {
 }
 
 impl<H: Http + Clock + Log> Turbopuffer<H> {
-    /// The warnings about what a snapshot of a view would lose: precision, and the operator's additions.
+    /// The warnings about what a snapshot of a view would lose in types that are narrower than its columns.
     pub(crate) fn snapshot_warnings(&self, view: usize) -> Vec<String> {
         let typed = Some(&self.tables[view]).filter(|table| table.has_typed_values);
-        let narrower = typed.into_iter().flat_map(narrower_types);
-        narrower.chain(self.added_settings(view)).collect()
+        typed.into_iter().flat_map(narrower_types).collect()
     }
 
     /// Adds a finding for each attribute whose configured options turbopuffer refuses.
@@ -141,6 +140,19 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
                 Ok(Some(Error::Permanent(failure)))
             }
             Err(trouble) => Err(trouble),
+        }
+    }
+
+    /// Warns of each filterable number that is stored as a string.
+    pub(crate) fn warn_of_string_numbers(&self) {
+        let message = "a filterable number is stored as a string, so 100 sorts before 25: to compare it \
+                       as a number, set the column to \"float\" in `types` and take a new snapshot";
+        for table in &self.tables {
+            for attribute in table.attributes.iter().filter(|a| a.sorts_as_string) {
+                let column = &table.columns[attribute.column];
+                let fields = [("view", &*table.view), ("column", column)];
+                self.client.host().log(Level::Warn, message, &fields);
+            }
         }
     }
 

@@ -5,10 +5,11 @@
 //! Other documents lack that attribute, so a namespace needs no snapshot to gain it.
 
 use mz_sink_guest::text::{self, Type};
-use mz_sink_guest::{ColumnData, ValueRef};
+use mz_sink_guest::{ColumnData, Error, ValueRef};
 use serde_json::{Value, json};
 
-use crate::schema::Attribute;
+use crate::config::invalid;
+use crate::schema::{Attribute, MAX_NAME_LEN, Table};
 use crate::types::{Encoding, Rounding};
 
 /// The start of the name of each such attribute.
@@ -32,6 +33,32 @@ pub(crate) fn schema(attribute: &Attribute) -> Option<Value> {
             | (Rounding::Milliseconds, Type::Timestamp | Type::TimestampTz)
     );
     is_rounded.then(|| json!({ "type": ty, "filterable": false }))
+}
+
+/// Fails if an attribute rounds values, and the namespace has no name or no room for the exact ones.
+pub(crate) fn check(table: &Table) -> Result<(), Error> {
+    let lacks_copy =
+        |attribute: &&Attribute| attribute.exact_name.is_none() && schema(attribute).is_some();
+    let Some(attribute) = table.attributes.iter().find(lacks_copy) else {
+        return Ok(());
+    };
+    let name = format!("{PREFIX}{}", attribute.name);
+    let column = &table.columns[attribute.column];
+    // A JSON string is also a valid TOML string.
+    let key = json!(column);
+    let rename = format!("set `rename = {{ {key} = \"another_name\" }}`");
+    let attributes: Value = serde_json::from_str(&table.schema)?;
+    let problem = if attributes.get(&name).is_some() {
+        format!("which is already in use: {rename}")
+    } else if name.len() > MAX_NAME_LEN {
+        format!("but names have at most {MAX_NAME_LEN} bytes: {rename}")
+    } else {
+        "but a namespace cannot have more attributes: remove columns from the view".into()
+    };
+    Err(invalid(format!(
+        "the exact values of column `{column}` of `{}` need the attribute `{name}`, {problem}",
+        table.view
+    )))
 }
 
 /// Writes the exact value of a row, or null if the attribute holds it.

@@ -35,6 +35,7 @@ mod exact;
 mod findings;
 mod ids;
 mod incarnation;
+mod indexing;
 mod inventory;
 mod maintenance;
 mod namespace_settings;

@@ -5,6 +5,7 @@ use mz_sink_guest::{Clock, Error, Http, Level, Log, Maintain};
 use serde_json::json;
 
 use crate::client::Trouble;
+use crate::namespace_settings::Pinning;
 use crate::sink::Turbopuffer;
 
 /// The maximum number of requests to delete tombstones in one call.
@@ -28,26 +29,32 @@ impl<H: Http + Clock + Log> Maintain for Turbopuffer<H> {
 }
 
 impl<H: Http + Clock + Log> Turbopuffer<H> {
-    /// Applies `pinning` to a namespace, once. A failure is only a warning, because searches still
-    /// work.
-    pub(crate) fn apply_pinning(&mut self, namespace: &str) {
-        if self.pinned.contains(namespace) {
-            return;
+    /// Applies the configured or inherited pinning to the namespaces of an incarnation, once.
+    pub(crate) fn apply_pinning(&mut self, incarnation: &str) {
+        if let Some(pinning) = self.config.pinning
+            && !self.pinned.contains(incarnation)
+            && self.pin(incarnation, pinning)
+        {
+            self.pinned.insert(incarnation.to_owned());
         }
-        let Some(pinning) = self.config.pinning else {
-            return;
+        // The name of a tenant's namespace begins with that of its incarnation.
+        let is_applied = |namespace: &str, pinning| {
+            namespace.starts_with(incarnation) && self.pin(namespace, pinning)
         };
-        match self.client.pin(namespace, pinning) {
-            Ok(()) => drop(self.pinned.insert(namespace.to_owned())),
-            Err(trouble) => self.client.host().log(
-                Level::Warn,
-                "failed to apply `pinning`; maintenance will retry",
-                &[
-                    ("namespace", namespace),
-                    ("error", &trouble.of_idempotent().to_string()),
-                ],
-            ),
-        }
+        let mut inherited = self.inherited_pinning.borrow_mut();
+        inherited.retain(|namespace, pinning| !is_applied(namespace, *pinning));
+    }
+
+    /// Returns whether the request has succeeded. A failure is only a warning, because searches still work.
+    fn pin(&self, namespace: &str, pinning: Pinning) -> bool {
+        let Err(trouble) = self.client.pin(namespace, pinning) else {
+            return true;
+        };
+        let error = trouble.of_idempotent().to_string();
+        let fields = [("namespace", namespace), ("error", &error)];
+        let message = "failed to apply `pinning`; maintenance will retry";
+        self.client.host().log(Level::Warn, message, &fields);
+        false
     }
 }
 

@@ -148,7 +148,7 @@ fn page_json(table: &Table, rows: &[PageRow]) -> Result<String, Error> {
         if index == 0 {
             // A rejected row leaves a tombstone, so a live document under its key is foreign.
             json.extend_from_slice(br#""mz:rejected":"absent","#);
-            if table.has_typed_values {
+            if table.has_typed_values || table.attributes.iter().any(has_exact_numbers) {
                 json.extend(format!(r#""mz:normalize":{},"#, normalizations(table)).bytes());
             }
         }

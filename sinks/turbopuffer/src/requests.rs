@@ -30,8 +30,8 @@ use crate::tenants::template;
 use crate::vector::ColumnVectors;
 
 pub(crate) use routing::by_tenant;
-pub(crate) use writes::Loads;
 use writes::{Content, Input, Writes};
+pub(crate) use writes::{Load, Loads};
 
 /// The number of chunks that are grouped by tenant at once: 40 MiB by default.
 const JOINED_CHUNKS: usize = 10;

@@ -34,7 +34,7 @@ const ID_COLUMN_ATTRIBUTE: &str = "source_id";
 pub(crate) const EXACT_KEY: &str = "mz_key";
 
 /// turbopuffer's limits in bytes: attribute name, filterable value, any value.
-const MAX_NAME_LEN: usize = 128;
+pub(crate) const MAX_NAME_LEN: usize = 128;
 pub(crate) const MAX_FILTERABLE_LEN: usize = 4 << 10;
 pub(crate) const MAX_VALUE_LEN: usize = 8 << 20;
 
@@ -50,7 +50,7 @@ pub(crate) struct Attribute {
     pub(crate) column: usize,
     pub(crate) name: String,
     pub(crate) encoding: Encoding,
-    /// The column's full type; `Other` without typed values.
+    /// The column's full type. Without typed values, it is `Other` unless the column is a `numeric`.
     pub(crate) value_type: Type,
     pub(crate) rounding: Option<Rounding>,
     /// The attribute with the [exact] values, if this one rounds some.
@@ -129,8 +129,14 @@ impl Table {
     }
 }
 
-/// Builds all tables. They are complete only if nothing is added to `findings`.
-pub(crate) fn tables(config: &Config, views: &[View], findings: &mut Findings) -> Vec<Table> {
+/// Builds all tables. They are complete only if nothing is added to `findings`. `numerics` is the default
+/// type of a `numeric` in a view without typed values.
+pub(crate) fn tables(
+    config: &Config,
+    views: &[View],
+    numerics: AttributeType,
+    findings: &mut Findings,
+) -> Vec<Table> {
     if views.is_empty() {
         findings.extend(invalid("the sink has no view"));
         return Vec::new();
@@ -140,7 +146,7 @@ pub(crate) fn tables(config: &Config, views: &[View], findings: &mut Findings) -
     }
     let tables = views
         .iter()
-        .filter_map(|view| findings.add(table(config, view)));
+        .filter_map(|view| findings.add(table(config, view, numerics)));
     let tables = Vec::from_iter(tables);
     if !findings.is_empty() {
         findings.extend(check_column_settings(config, views, &tables));
@@ -148,8 +154,9 @@ pub(crate) fn tables(config: &Config, views: &[View], findings: &mut Findings) -
     tables
 }
 
-/// Finds settings for unknown columns, and an `embed` that overrides a transform. A deployed sink only
-/// warns, because columns come and go, and because its stored vectors come from that `embed`.
+/// Finds settings for unknown columns, an `embed` that overrides a transform, and exact values that have no
+/// attribute. A deployed sink only warns, because columns come and go, and because its stored documents
+/// were written that way.
 pub(crate) fn check_column_settings(config: &Config, views: &[View], tables: &[Table]) -> Findings {
     let is_column = |name: &&String| config.transforms.iter().all(|t| t.attribute != **name);
     let settings = [
@@ -167,6 +174,7 @@ pub(crate) fn check_column_settings(config: &Config, views: &[View], tables: &[T
         }
     }
     for table in tables {
+        findings.add(exact::check(table));
         for attribute in &table.overridden_embeds {
             findings.extend(invalid(format!(
                 "`schema` overrides `embed` of the attribute `{attribute}` of `{}`: use `transforms`",
@@ -177,7 +185,7 @@ pub(crate) fn check_column_settings(config: &Config, views: &[View], tables: &[T
     findings
 }
 
-fn table(config: &Config, view: &View) -> Result<Table, Findings> {
+fn table(config: &Config, view: &View, numerics: AttributeType) -> Result<Table, Findings> {
     let value_types = view.columns.iter().map(|column| view.value_type(column));
     let value_types: Option<Vec<_>> = value_types.collect();
     let id = ids::rule(config, view)?;
@@ -199,7 +207,11 @@ fn table(config: &Config, view: &View) -> Result<Table, Findings> {
     let mut add_column = |index: usize, column: &Column| {
         let setting = Setting { view, column };
         let typed = value_types.as_ref().and_then(|types| types.get(index));
-        let value_type = typed.cloned().unwrap_or(Type::Other);
+        let (value_type, default) = match (typed, &column.ty) {
+            (Some(typed), _) => (typed.clone(), None),
+            (None, ColumnType::Numeric(_)) => (Type::Numeric, Some(numerics)),
+            (None, _) => (Type::Other, None),
+        };
         let name = match setting.of(|name| config.rename.get(name)) {
             Some(name) => name.clone(),
             // The id is the number or uuid itself, so the column is not stored again. A text may be
@@ -257,7 +269,7 @@ fn table(config: &Config, view: &View) -> Result<Table, Findings> {
             return Ok(());
         }
         let configured = setting.of(|name| config.types.get(name)).copied();
-        let mapping = Mapping::new(&column.ty, typed, configured).map_err(|ty| {
+        let mapping = Mapping::new(&column.ty, typed, configured.or(default)).map_err(|ty| {
             invalid(format!(
                 "`types` sets {setting} to `{}`, but its type cannot be converted to that: \
                  remove this setting",
@@ -418,7 +430,7 @@ fn table(config: &Config, view: &View) -> Result<Table, Findings> {
     }
     for attribute in &mut attributes {
         let name = format!("{}{}", exact::PREFIX, attribute.name);
-        // A deployed view must not be refused for lack of a name or of room. `check` reports its rounding.
+        // A deployed view continues without a name or room. `exact::check` refuses its next snapshot.
         let fits = name.len() <= MAX_NAME_LEN && schema.len() < MAX_ATTRIBUTES;
         if let Some(entry) = exact::schema(attribute)
             && fits
@@ -426,6 +438,7 @@ fn table(config: &Config, view: &View) -> Result<Table, Findings> {
         {
             schema.insert(name.clone(), entry);
             attribute.exact_name = Some(name);
+            attribute.is_verified = true;
         }
     }
     if placeholders.len() > MAX_VECTORS || schema.len() > MAX_ATTRIBUTES {

@@ -1,6 +1,7 @@
 //! Implements [`Sink`]: opens the namespaces, and coordinates the steps of a write.
 
-use std::collections::BTreeSet;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
 
 use mz_sink_guest::convergent::{
     self, CleanupState, Commit, Control, Names, Place, Stored, Target, Unsent,
@@ -13,9 +14,11 @@ use mz_sink_guest::{
 use crate::checkpoint::ControlDocument;
 use crate::client::{Client, Trouble};
 use crate::config::Config;
+use crate::exact;
 use crate::findings::Findings;
 use crate::incarnation;
 use crate::inventory::Inventory;
+use crate::namespace_settings::Pinning;
 use crate::pointers::Pointers;
 use crate::requests;
 use crate::schema::{self, Table};
@@ -23,6 +26,7 @@ use crate::schema_updates::SchemaState;
 use crate::tenants::registry::RegistryState;
 use crate::tenants::template;
 use crate::token_rate::TokenRate;
+use crate::types::AttributeType;
 
 /// The turbopuffer sink. `H` provides HTTP, a clock and a log.
 pub struct Turbopuffer<H> {
@@ -40,6 +44,8 @@ pub struct Turbopuffer<H> {
     pub(crate) cleanup: CleanupState,
     /// The namespaces to which this instance has applied `pinning`.
     pub(crate) pinned: BTreeSet<String>,
+    /// The pinning that new namespaces inherit from those that they replace, until it is applied.
+    pub(crate) inherited_pinning: RefCell<BTreeMap<String, Pinning>>,
     /// The epoch of this worker, from the last batch.
     pub(crate) epoch: u64,
     /// Whether the current batch is a snapshot that a failed commit should not restart.
@@ -82,7 +88,9 @@ impl<H: Http + Clock + Log> Sink for Turbopuffer<H> {
         let client = Client::new(host, &config)?;
         let mut findings = Findings::default();
         config.warn_of_unknown_options(client.host());
-        let tables = schema::tables(&config, &views, &mut findings);
+        // Settings are checked before the first request. The control document then decides the type of a
+        // `numeric`, and a string allows all settings that a float allows.
+        let tables = schema::tables(&config, &views, AttributeType::String, &mut findings);
         findings.refuse(client.host())?;
         let mut sink = Turbopuffer {
             client,
@@ -101,6 +109,7 @@ impl<H: Http + Clock + Log> Sink for Turbopuffer<H> {
             token_rate: TokenRate::new(config.embedding_tokens_per_minute),
             cleanup: CleanupState::new(&config.retired_grace, config.tombstone_grace.as_deref())?,
             pinned: BTreeSet::new(),
+            inherited_pinning: RefCell::default(),
             epoch: 0,
             is_long_snapshot: false,
             prepares_repair: false,
@@ -109,17 +118,12 @@ impl<H: Http + Clock + Log> Sink for Turbopuffer<H> {
             vector_sources: vec![Vec::new(); views.len()],
             config,
         };
-        for table in &sink.tables {
-            for attribute in table.attributes.iter().filter(|a| a.sorts_as_string) {
-                sink.client.host().log(
-                    Level::Warn,
-                    "a filterable number is stored as a string, so 100 sorts before 25: to compare it \
-                     as a number, set the column to \"float\" in `types` and take a new snapshot",
-                    &[("view", &table.view), ("column", &table.columns[attribute.column])],
-                );
-            }
-        }
         let stored = convergent::open(&mut sink)?;
+        if !sink.document.has_string_numerics.get() {
+            sink.tables = schema::tables(&sink.config, &views, AttributeType::Float, &mut findings);
+            findings.refuse(sink.client.host())?;
+        }
+        sink.warn_of_string_numbers();
         sink.warn_of_unapplied_settings();
         sink.lost_source = lost_source(&sink.config.transforms, &views, sink.control.text());
         findings.add(sink.unroutable.clone().map_or(Ok(()), Err));
@@ -232,6 +236,7 @@ impl<H: Http + Clock + Log> Target for Turbopuffer<H> {
     }
 
     fn create(&mut self, view: usize, info: &Info, next: &str) -> Result<String, Error> {
+        exact::check(&self.tables[view])?;
         self.vector_sources[view] = self.prepare_snapshot(view)?;
         for warning in self.snapshot_warnings(view) {
             self.client.host().log(Level::Warn, &warning, &[]);
@@ -247,6 +252,10 @@ impl<H: Http + Clock + Log> Target for Turbopuffer<H> {
                 .start_create(&name, &self.tables[view], &self.config);
             let created = writing.wait_created(&self.config);
             created.map_err(Trouble::of_idempotent)?;
+            if let Some(former) = self.control.incarnations().active.swap_remove(view) {
+                let inherited = self.inherit(&self.tables[view], &[(former, name.clone())]);
+                inherited.inspect_err(|_| self.discard_snapshot(&name))?;
+            }
             "loading a snapshot into a new namespace"
         };
         let fields = [("view", &*self.tables[view].view), ("namespace", &name)];

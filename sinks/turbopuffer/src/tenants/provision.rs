@@ -3,7 +3,7 @@
 //! 1. Register them, so that cleanup finds them after a crash, even without the list permission.
 //! 2. Confirm the epoch. A worker that takes over later sees the registrations, and one that has already
 //!    taken over may have finished its cleanup.
-//! 3. Create them.
+//! 3. Create them, with what an operator has added to the namespaces that they replace.
 //! 4. Mark them as created. From now on, a missing namespace means lost documents.
 
 use std::collections::BTreeSet;
@@ -104,6 +104,7 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
             created
         });
         created.map_err(Trouble::of_idempotent)?;
+        self.inherit_for_tenants(table, incarnation, tenants)?;
         if self.retried(|| {
             registry.mark_created(
                 incarnation,

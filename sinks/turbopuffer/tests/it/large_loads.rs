@@ -58,6 +58,31 @@ fn a_backlog_that_is_reported_late_is_awaited() {
 }
 
 #[test]
+fn readers_switch_despite_a_backlog_only_if_searches_cover_it() {
+    const LATE_MS: u64 = 8 * 60 * 1000;
+    for (bytes, switched_ms) in [(128 << 20, 60_000), ((128 << 20) + 1, LATE_MS + 500)] {
+        let world = World::new(json!({}));
+        world.intercept(move |world, request| {
+            let metadata = json!({"index": {"status": "updating", "unindexed_bytes": bytes}});
+            let is_behind = request.url.ends_with("/metadata") && world.elapsed_ms.get() < LATE_MS;
+            is_behind.then(|| answer(200, metadata))
+        });
+        world.write(snapshot(50)).unwrap();
+        assert_eq!(world.elapsed_ms.get(), switched_ms);
+    }
+}
+
+#[test]
+fn readers_do_not_switch_while_the_backlog_is_unknown() {
+    let world = World::new(json!({}));
+    let is_metadata = |url: &str| url.ends_with("/metadata");
+    world.intercept(move |_, request| is_metadata(&request.url).then(|| raw(503, "", &[])));
+    let written = world.write(snapshot(50));
+    assert!(matches!(written, Err(Error::Retryable(_))));
+    assert_eq!(world.documents("docs-control")[0]["active"], Value::Null);
+}
+
+#[test]
 fn views_share_the_wait_for_a_second_reading() {
     let world = World::new(json!({}));
     let second = View {
@@ -205,6 +230,6 @@ fn a_rounded_key_with_a_hashed_id_is_read_back_exactly() {
     let rows: Value = serde_json::from_str(&sink.rows(0, None, 10).unwrap().rows).unwrap();
     assert_eq!(
         rows,
-        json!([{"t": long, "n": exact, "mz:rejected": "absent"}])
+        json!([{"t": long, "n": exact, "mz:rejected": "absent", "mz:normalize": {"n": ["decimal"]}}])
     );
 }

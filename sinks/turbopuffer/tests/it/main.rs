@@ -1,5 +1,6 @@
 //! Tests the sink without a runtime, with responses that the tests choose.
 
+mod additions;
 mod checkpoint;
 mod foreign_documents;
 mod incarnation;
@@ -9,6 +10,7 @@ mod names;
 mod namespace_settings;
 mod namespaces;
 mod native_embeddings;
+mod numerics;
 mod permissions;
 mod rejections;
 mod repairs;

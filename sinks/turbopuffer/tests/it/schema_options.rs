@@ -373,48 +373,6 @@ fn turbopuffer_judges_the_options_of_a_full_text_index_in_check() {
 }
 
 #[test]
-fn what_was_added_to_a_namespace_is_named_with_the_settings_that_keep_it() {
-    let mut world = World::new(json!({}));
-    load(&world, &["a"]);
-    let added = json!({"type": "string", "fuzzy": true, "full_text_search": {"stemming": true}});
-    let namespace = format!("/namespaces/{}", world.active_name());
-    world.call(
-        "POST",
-        &format!("/v2{namespace}"),
-        &json!({"schema": {"title": added}}),
-    );
-    world.call(
-        "PATCH",
-        &format!("/v1{namespace}/metadata"),
-        &json!({"pinning": {"replicas": 2}}),
-    );
-    let warnings = world.open(titled()).0.diagnose().unwrap();
-    let advice = warnings
-        .iter()
-        .map(|warning| warning.rsplit('`').nth(1).unwrap());
-    assert_eq!(
-        Vec::from_iter(advice),
-        [
-            r#"schema."title".full_text_search = { stemming = true }"#,
-            r#"schema."title".fuzzy = true"#,
-            "pinning = { replicas = 2 }",
-        ]
-    );
-    world.settings["schema"] =
-        json!({"title": {"fuzzy": true, "full_text_search": {"stemming": true}}});
-    world.settings["pinning"] = json!({"replicas": 2});
-    load(&world, &["a"]);
-    let metadata = world.call(
-        "GET",
-        &format!("/v2/namespaces/{}/metadata", world.active_name()),
-        &json!({}),
-    );
-    assert_eq!(metadata["schema"]["title"]["fuzzy"], true);
-    assert_eq!(metadata["pinning"]["replicas"], 2);
-    assert_eq!(world.open(titled()).0.diagnose().unwrap(), [""; 0]);
-}
-
-#[test]
 fn a_deployed_sink_keeps_an_embed_that_overrides_its_transform() {
     let mut world = World::embedding("turbopuffer");
     load(&world, &["a"]);

@@ -17,6 +17,7 @@ use mz_sink_guest::{
 use serde_json::{Value, json};
 use turbopuffer_sim::Account;
 
+use crate::additions::{add_by_hand, additions};
 use crate::support::world::*;
 use crate::support::*;
 
@@ -410,4 +411,16 @@ fn embeddings_are_reused_from_a_single_namespace_and_from_a_failed_snapshot() {
             assert_eq!(world.embedded.get(), 3, "{endpoint}");
         }
     }
+}
+
+#[test]
+fn each_tenant_keeps_its_own_added_indexes_and_pinning() {
+    let world = world();
+    world.write(load(&["a 1 x", "b 2 y"])).unwrap();
+    add_by_hand(&world, &namespace(&world, "a"));
+    world.write(load(&["a 1 x", "b 2 y", "c 3 z"])).unwrap();
+    let of_tenant = |tenant| additions(&world, &namespace(&world, tenant));
+    assert_eq!(of_tenant("a"), json!([true, true, 2]));
+    assert_eq!(of_tenant("b"), json!([null, null, null]));
+    assert_eq!(titles(&world, "c"), ["z"]);
 }

@@ -97,7 +97,7 @@ fn expected(column: &Column, text: &str) -> Value {
 
 #[tokio::test]
 async fn every_recorded_value_arrives_exactly() {
-    let settings = "types = { f4 = \"string\", f8 = \"string\" }\n";
+    let settings = "types = { f4 = 'string', f8 = 'string', n = 'string', n2 = 'string' }\n";
     let (columns, rows, documents) = documents(settings).await;
     assert_eq!(columns.len(), rows[0].len());
     assert!(rows.len() > 50, "{} rows are recorded", rows.len());
@@ -119,7 +119,7 @@ async fn every_recorded_value_arrives_exactly() {
 
 #[tokio::test]
 async fn floats_are_numbers_and_rows_with_nan_or_infinity_are_refused() {
-    let (columns, rows, documents) = documents("").await;
+    let (columns, rows, documents) = documents("types = { n = 'string', n2 = 'string' }\n").await;
     let floats = ["f4", "f8"].map(|name| columns.iter().position(|c| c.name == name).unwrap());
     let mut refused = 0;
     for (number, row) in rows.iter().enumerate() {

@@ -88,7 +88,7 @@ async fn every_type_is_equal_in_postgresql_and_a_changed_value_is_found() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_type_is_equal_in_turbopuffer() {
-    let texts = "f4 = \"string\", f8 = \"string\"";
+    let texts = "f4 = 'string', f8 = 'string', n = 'string', n2 = 'string'";
     for (types, not_compared) in [
         (texts.to_owned(), json!([])),
         // A float does not keep every integer.

@@ -32,7 +32,7 @@ async fn embed_slowly(site: &Site, rows: usize) -> Arc<AtomicUsize> {
         .await;
     site.sql(&format!("INSERT INTO t VALUES {rows}")).await;
     let settings = format!(
-        "[sink]\nrequests_in_flight = 1\nfilterable = ['n']\ntransforms = [{{ attribute = 'meaning', \
+        "[sink]\nrequests_in_flight = 1\ntypes.n = 'string'\ntransforms = [{{ attribute = 'meaning', \
          sources = ['v'], endpoint = '{url}', model = 'any', dimensions = 2, batch_texts = 1 }}]\n"
     );
     for name in [

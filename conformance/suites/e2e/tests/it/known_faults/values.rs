@@ -127,7 +127,7 @@ async fn nan_and_infinities_are_neither_null_nor_the_end_as_key_or_as_value() {
     // A JSON number cannot represent infinity, so only that row is rejected.
     let number: Row<'_> = &[Some("2"), Some("1"), Some("Infinity")];
     for key in ["[\"k\"]", "[\"f\"]"] {
-        let types = "types = { f = \"string\" }";
+        let types = "types = { k = 'string', f = 'string' }";
         let mut case = Case::start(&columns, key, types, &[nan, infinity, number]).await;
         let mut found = case.found(["k", "f", "g"]).await;
         found.as_array_mut().unwrap().sort_by_key(Value::to_string);
@@ -166,8 +166,8 @@ async fn the_first_value_of_a_column_does_not_decide_its_type() {
     let first: Row<'_> = &[Some("1"), Some("5"), Some("5.00")];
     let second: Row<'_> = &[Some("2"), Some("9.99"), Some("9.99")];
     for (types, whole, cents) in [
-        ("", json!("5.00"), json!("9.99")),
-        ("types = { n = \"float\" }", json!(5.0), json!(9.99)),
+        ("", json!(5.0), json!(9.99)),
+        ("types = { n = 'string' }", json!("5.00"), json!("9.99")),
     ] {
         let mut case = Case::start(&columns, "[\"k\"]", types, &[first]).await;
         case.apply(&[], &[second]).await;
@@ -181,14 +181,15 @@ async fn a_decimal_is_neither_an_exponent_nor_a_double() {
     const DECIMAL: &str = "169299987.35345112";
     let document = format!("{{\"n\":{DECIMAL}}}");
     let columns = [("k", "numeric"), ("n", "numeric"), ("j", "jsonb")];
-    let small = "0.00000000000000000001";
+    let small = "0.00000000000000000001000000000000000001";
     let rows: [Row<'_>; 2] = [
         &[Some(DECIMAL), Some(DECIMAL), Some(&document)],
         &[Some(small), Some(small), Some("[1e2]")],
     ];
     let case = Case::start(&columns, "[\"k\"]", "", &rows).await;
     let expected = json!([[small, small, "[1e2]"], [DECIMAL, DECIMAL, document]]);
-    assert_eq!(case.found(["k", "n", "j"]).await, expected);
+    let exact = case.found(["mz_exact_k", "mz_exact_n", "j"]).await;
+    assert_eq!(exact, expected);
 }
 
 #[tokio::test]
