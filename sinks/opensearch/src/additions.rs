@@ -1,21 +1,20 @@
-//! Keeps or names an operator's aliases, settings and fields when a snapshot replaces their index.
+//! Keeps or names an operator's aliases and settings when a snapshot replaces their index.
 //!
 //! | added | in the new index |
 //! | --- | --- |
 //! | an alias | moves there in the same request as the alias of readers, or a warning names it |
-//! | a limit or a tuning setting | is copied, unless `settings` names it or the index has no complete record |
-//! | any other setting, or a field | is missing, and a warning names it |
-
-use std::collections::BTreeSet;
+//! | a limit, a tuning setting or an analyzer | is copied, unless it was edited in `settings` or the index has no complete record |
+//! | any other setting | is missing, and a warning names it |
+//! | a field | see [`crate::added_fields`] |
 
 use mz_sink_guest::{Clock, Error, Http, Level, Log};
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 use crate::client::Trouble;
 use crate::readers::{definition, rows_alias};
 use crate::reconcile::Record;
 use crate::requests::{Aliases, Described, segment};
-use crate::settings::{self, OF_CONTROL, Settings, TUNING, has_prefix};
+use crate::settings::{self, OF_CONTROL, OF_FIELDS, Settings, TUNING, has_prefix};
 use crate::sink::OpenSearch;
 
 /// The move of one added alias to the active index.
@@ -25,40 +24,35 @@ pub(crate) struct AliasMove {
     warning: String,
 }
 
-/// Adds the dotted names of fields and their subfields.
-fn add_paths(prefix: &str, fields: &Map<String, Value>, paths: &mut BTreeSet<String>) {
-    for (name, definition) in fields {
-        let path = format!("{prefix}{name}");
-        if let Some(subfields) = definition["fields"].as_object() {
-            add_paths(&format!("{path}."), subfields, paths);
-        }
-        paths.insert(path);
-    }
-}
-
 pub(crate) fn listed<'a>(names: impl Iterator<Item = &'a String>) -> Option<String> {
     let names = Vec::from_iter(names.map(|name| format!("`{name}`")));
     (!names.is_empty()).then(|| names.join(", "))
 }
 
 impl<H: Http + Clock + Log> OpenSearch<H> {
-    /// The settings that somebody has changed in an index, and that its successor inherits.
-    pub(crate) fn inherited(&self, (index, record): &(Described, Record)) -> Settings {
+    /// The settings that somebody has changed in an index, and that its successor inherits. An edit of
+    /// `settings` overrides such a change.
+    pub(crate) fn inherited(&self, index: &Described, record: &Record) -> Settings {
         let configured = settings::configured(&self.config.settings);
         let mut inherited = index.settings.clone();
         inherited.retain(|name, value| {
             let is_manual = record.is_complete && !record.has(name, value);
-            let is_copied = has_prefix(name, TUNING) || has_prefix(name, OF_CONTROL);
-            is_manual && is_copied && !configured.contains_key(name)
+            let is_copied = [TUNING, OF_CONTROL, OF_FIELDS]
+                .iter()
+                .any(|prefixes| has_prefix(name, prefixes));
+            let is_edited = configured
+                .get(name)
+                .is_some_and(|wanted| !record.was_configured(name, wanted));
+            is_manual && is_copied && !is_edited
         });
         inherited
     }
 
-    /// Names the settings and fields that the index `new` lacks. A failure must not end the snapshot.
+    /// Names the settings that the index `new` has inherited, and those that it lacks.
     pub(crate) fn tell_lost(&self, former: &(Described, Record), new: &Described) {
         let index = &former.0.name;
         let settings = &former.0.settings;
-        if let Some(names) = listed(self.inherited(former).keys()) {
+        if let Some(names) = listed(self.inherited(&former.0, &former.1).keys()) {
             let message = format!("the new index inherits the settings {names} from `{index}`");
             self.log(Level::Info, &message, &[]);
         }
@@ -69,20 +63,6 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
             let message = format!(
                 "the new index differs from `{index}` in {names}; to keep the old values, \
                  put them into `settings` and restart the sink"
-            );
-            self.log(Level::Warn, &message, &[]);
-        }
-        let paths = |index: &str| {
-            let mut paths = BTreeSet::new();
-            add_paths("", &self.client.fields(index).ok()??, &mut paths);
-            Some(paths)
-        };
-        if let Some((before, now)) = paths(index).zip(paths(&new.name))
-            && let Some(names) = listed(before.difference(&now))
-        {
-            let message = format!(
-                "the new index lacks the fields {names} of `{index}`; if you have added them there, \
-                 define them in `fields` and run `mz-wasm-sink resnapshot`"
             );
             self.log(Level::Warn, &message, &[]);
         }

@@ -117,6 +117,19 @@ impl Table {
         derived.as_chunks().0
     }
 
+    /// Whether a document can have a JSON number with more digits than a double has. Vectors do not count.
+    pub(crate) fn has_long_fractions(&self) -> bool {
+        let mut exact = self.fields.iter().filter(|field| field.is_exact);
+        exact.any(
+            |field| match (field.encoding, &self.columns[field.column].ty) {
+                (Encoding::Json, _) | (Encoding::Number(_), ColumnType::Numeric(_)) => true,
+                (Encoding::Typed, _) => field.value_type.as_ref().is_some_and(has_json),
+                (Encoding::Nested(_, elements), _) => elements == Elements::Numbers,
+                _ => false,
+            },
+        )
+    }
+
     /// The mapping for an existing index with these fields. The type of a field cannot be changed.
     pub(crate) fn mapping_for(&self, stored: &Map<String, Value>) -> Value {
         let mut mapping = self.mapping.clone();
@@ -127,6 +140,15 @@ impl Table {
             }
         }
         mapping
+    }
+}
+
+/// Whether typed JSON of this type can contain a `jsonb`. A `numeric` is a string there.
+fn has_json(ty: &Type) -> bool {
+    match ty {
+        Type::Array(element) | Type::List(element) | Type::Map(element) => has_json(element),
+        Type::Record(members) => members.iter().any(|(_, member)| has_json(member)),
+        _ => *ty == Type::Json,
     }
 }
 

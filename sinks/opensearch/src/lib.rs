@@ -21,6 +21,7 @@
 //! This crate must not depend on how it is run. It gets its capabilities as traits, and the same
 //! code is a component and a native library.
 
+mod added_fields;
 mod additions;
 mod answer;
 mod client;

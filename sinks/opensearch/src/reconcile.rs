@@ -11,6 +11,7 @@ use mz_sink_guest::{Clock, Error, Http, Info, Level, Log};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use crate::added_fields::paths;
 use crate::additions::listed;
 use crate::client::Trouble;
 use crate::requests::{Described, segment};
@@ -28,7 +29,7 @@ const UNCHANGED: &str = "that needs a snapshot, unless the server lets you chang
 const UNKNOWN: &str = "the index is from an earlier release, so the next snapshot keeps only the values \
     that `settings` or an index template has";
 
-/// The settings that an index has got from the configuration, templates and the server.
+/// The settings and fields that an index has got from the configuration, templates and the server.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Record {
     /// Digests, because a value such as a list of synonyms can be large.
@@ -37,6 +38,9 @@ pub(crate) struct Record {
     configured: BTreeSet<String>,
     /// False for an index from before 0.1.8, of which only the configured settings are known.
     pub(crate) is_complete: bool,
+    /// The dotted names of the fields. A record of 0.1.9 or older has none until a worker has started.
+    #[serde(default)]
+    pub(crate) fields: BTreeSet<String>,
 }
 
 /// Ignores quotes, because the server returns numbers and booleans as strings.
@@ -55,6 +59,7 @@ impl Record {
             digests: settings.iter().map(entry).collect(),
             configured: BTreeSet::new(),
             is_complete,
+            fields: BTreeSet::new(),
         }
     }
 
@@ -64,6 +69,11 @@ impl Record {
         configured.retain(|name, value| self.has(name, value));
         self.configured.extend(configured.keys().cloned());
         self
+    }
+
+    /// Whether the configuration had this value for a setting when it was last applied.
+    pub(crate) fn was_configured(&self, name: &str, value: &Value) -> bool {
+        self.configured.contains(name) && self.has(name, value)
     }
 
     /// Whether `value` is the recorded one. Null stands for a setting that is not set.
@@ -149,6 +159,7 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
                 }
             }
             if stays {
+                record.fields.extend(paths(&self.tables[view].mapping));
                 let stored = self.store_record(&index, record);
                 // Too low a field limit blocks the record, without which no later edit could undo it.
                 if matches!(stored, Err(Error::Permanent(_))) {
@@ -184,7 +195,9 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
     /// The warnings of `check` about the differences between an index and the configuration.
     pub(crate) fn check_settings(&self, index: &Described, record: &Record) -> Vec<String> {
         let (edits, others) = self.edits(index, record);
-        let differs = |name: &&String| differs(index, name, &others[*name]);
+        let inherited = self.inherited(index, record);
+        let differs =
+            |name: &&String| !inherited.contains_key(*name) && differs(index, name, &others[*name]);
         let is_unknown = |name: &&String| {
             let is_wanted = edits.contains_key(*name) || others.contains_key(*name);
             !record.is_complete && !is_wanted && has_prefix(name, TUNING)

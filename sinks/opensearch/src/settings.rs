@@ -13,6 +13,13 @@ pub(crate) const TUNING: &str = "analyze. auto_expand_replicas gc_deletes highli
     knn.algo_param. mapping.depth. mapping.field_name_length. mapping.nested_ mapping.total_fields. max_ \
     merge. priority query. refresh_interval requests. search. translog. unassigned.";
 
+/// The analyzers and similarities, to which the definitions of fields refer.
+pub(crate) const OF_FIELDS: &str = "analysis. similarity.";
+
+/// Whether OpenSearch leaves vectors out of the stored `_source`, which is the default since version 3. It
+/// then rewrites each document, and rounds every fraction to a double. Versions before 2.19 refuse the setting.
+pub(crate) const DERIVED_SOURCE: &str = "knn.derived_source.enabled";
+
 /// The common settings that only a new index can get. The server refuses edits of any others itself.
 /// An edit of `auto_expand_replicas` waits too, because undoing it would not restore the replicas, and
 /// so does that of a pipeline, because the stored documents have passed through the old one.

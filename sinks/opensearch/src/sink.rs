@@ -10,6 +10,7 @@ use mz_sink_guest::{
 };
 use serde_json::json;
 
+use crate::added_fields::{keep_copy_to, paths};
 use crate::client::{Client, Trouble};
 use crate::config::{Config, Refresh};
 use crate::control::{Document, START_AGAIN};
@@ -21,7 +22,7 @@ use crate::reconcile::Record;
 use crate::requests::{Described, OWNER, Owner};
 use crate::restores::{IndexState, Written};
 use crate::sending::Sending;
-use crate::settings::{self, Settings};
+use crate::settings::{self, DERIVED_SOURCE, Settings};
 
 /// A snapshot up to this size is cheap to repeat.
 const SHORT_SNAPSHOT_ROWS: u64 = 1000;
@@ -174,21 +175,8 @@ impl<H: Http + Clock + Log> Target for OpenSearch<H> {
             self.log(Level::Warn, message, &[("error", &error.to_string())]);
         }
         let name = self.names[view].name(info, next);
-        let mut mapping = self.tables[view].mapping.clone();
-        mapping["_meta"] = json!({ OWNER: self.owner });
         let former = self.recorded(view)?;
-        let mut settings = settings::of_rows(&self.config.settings, &mapping);
-        let inherited = former.as_ref().map(|former| self.inherited(former));
-        let inherited = inherited.unwrap_or_default();
-        settings.extend(inherited.clone());
-        let definition = json!({
-            "settings": settings,
-            "mappings": mapping,
-            "aliases": { rows_alias(&name): { "is_hidden": true } },
-        });
-        let created = self.client.create_index(&name, &definition);
-        let created = created.map_err(Trouble::of_idempotent);
-        let created = created.and_then(|()| self.register(&name, &inherited));
+        let created = self.build_index(view, &name, former.as_ref());
         // The index may exist although its creation seemed to fail.
         let created = created.inspect_err(|_| self.discard(&name))?;
         let fields = [("view", self.tables[view].view.as_str()), ("index", &name)];
@@ -265,7 +253,8 @@ impl<H: Http + Clock + Log> Target for OpenSearch<H> {
 
     fn exists(&mut self, view: usize, index: &str) -> Result<bool, Error> {
         let stored = self.client.fields(index)?.unwrap_or_default();
-        let mapping = self.tables[view].mapping_for(&stored);
+        let mut mapping = self.tables[view].mapping_for(&stored);
+        keep_copy_to(&stored, &mut mapping["properties"]);
         let fields = json!({ "properties": mapping["properties"] });
         match self.client.put_mapping(index, &fields) {
             Err(Trouble::Refused(refusal))
@@ -379,6 +368,51 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
         Ok(())
     }
 
+    /// Creates the index for a snapshot, with what an operator has added to the `former` one.
+    fn build_index(
+        &mut self,
+        view: usize,
+        name: &str,
+        former: Option<&(Described, Record)>,
+    ) -> Result<Described, Error> {
+        let inherited = former.map(|(index, record)| self.inherited(index, record));
+        let inherited = inherited.unwrap_or_default();
+        let created = self.create_index(&self.tables[view], name, &inherited);
+        created.map_err(Trouble::of_idempotent)?;
+        let index = self.register(name, &inherited)?;
+        if let Some((former, record)) = former {
+            self.inherit_fields(&former.name, record, name)?;
+        }
+        Ok(index)
+    }
+
+    fn create_index(&self, table: &Table, name: &str, inherited: &Settings) -> Result<(), Trouble> {
+        let mut mapping = table.mapping.clone();
+        mapping["_meta"] = json!({ OWNER: self.owner });
+        let mut settings = settings::of_rows(&self.config.settings, &mapping);
+        settings.extend(inherited.clone());
+        let create = |settings: &Settings| {
+            let definition = json!({
+                "settings": settings,
+                "mappings": mapping,
+                "aliases": { rows_alias(name): { "is_hidden": true } },
+            });
+            self.client.create_index(name, &definition)
+        };
+        let may_round = settings.contains_key("knn") && table.has_long_fractions();
+        if may_round && !settings.contains_key(DERIVED_SOURCE) {
+            let mut exact = settings.clone();
+            exact.insert(DERIVED_SOURCE.into(), json!(false));
+            // Asking for the server's version would take a cluster privilege.
+            match create(&exact) {
+                Err(Trouble::Refused(refusal))
+                    if refusal.failure.message.contains(DERIVED_SOURCE) => {}
+                created => return created,
+            }
+        }
+        create(&settings)
+    }
+
     /// Records a new index, and hides it from the aliases of templates until it is complete.
     fn register(&mut self, name: &str, inherited: &Settings) -> Result<Described, Error> {
         let mut index = self.client.describe(name)?.unwrap_or_default();
@@ -388,8 +422,17 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
         let mut template_aliases = index.aliases.clone();
         template_aliases.retain(|alias, _| !self.aliases.contains(alias));
         let mut initial = index.settings.clone();
-        initial.retain(|name, _| !inherited.contains_key(name));
-        self.store_record(&index, Record::new(&initial, true))?;
+        // An inherited value stays a manual change, so the record gets the configured one, if there is any.
+        let configured = settings::configured(&self.config.settings);
+        for name in inherited.keys() {
+            match configured.get(name) {
+                Some(value) => initial.insert(name.clone(), value.clone()),
+                None => initial.remove(name),
+            };
+        }
+        let mut record = Record::new(&initial, true);
+        record.fields = paths(&self.stored_fields(name)?);
+        self.store_record(&index, record)?;
         let state = IndexState {
             initial_settings: None,
             identity: index.identity.clone().unwrap_or_default(),

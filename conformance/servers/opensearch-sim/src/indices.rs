@@ -68,6 +68,14 @@ pub(crate) fn create(request: &mut Request<'_>, name: &str) -> Result<Reply> {
             }
         }
     }
+    let derived_source = "knn.derived_source.enabled";
+    if request.service.options.refuses_derived_source && settings.get(derived_source).is_some() {
+        let reason = format!(
+            "unknown setting [index.{derived_source}] please check that any required plugins are \
+             installed, or check the breaking changes documentation for removed settings"
+        );
+        return Err(Refusal::illegal(reason));
+    }
     check_index(name)?;
     check_fields(&mapping, &settings)?;
     let mut indices = request.service.cluster.write();

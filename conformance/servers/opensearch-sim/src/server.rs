@@ -32,6 +32,8 @@ pub struct Options {
     pub max_content_bytes: usize,
     /// Whether `settings.index.uuid` is left out, as Elastic Cloud Serverless is reported to do.
     pub omits_index_uuid: bool,
+    /// Whether a new index refuses `knn.derived_source.enabled`, as it does before OpenSearch 2.19.
+    pub refuses_derived_source: bool,
 }
 
 impl Default for Options {
@@ -42,6 +44,7 @@ impl Default for Options {
             authorization: None,
             max_content_bytes: 100 << 20,
             omits_index_uuid: false,
+            refuses_derived_source: false,
         }
     }
 }

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use mz_sink_guest::Maintain;
+use mz_sink_guest::{ColumnType, Maintain};
 use opensearch_sim::{Fault, FaultRule, Match};
 use serde_json::{Value, json};
 
-use crate::support::{Search, Worker};
+use crate::support::{Search, Worker, typed};
 use crate::templates::{check, ids, send_advised_request};
 
 pub(crate) fn active(search: &Search) -> Value {
@@ -53,32 +53,96 @@ fn aliases_and_limits_follow_every_snapshot() {
 }
 
 #[test]
-fn what_cannot_follow_is_named_and_the_advised_settings_keep_it() {
+fn an_alias_that_comes_too_late_is_named() {
     let search = Search::start();
-    let mut worker = Worker::start(&search, json!({ "settings": { "max_result_window": 20 } }));
+    let mut worker = Worker::start(&search, json!({}));
     worker.load(100, &[("a", Some("1"))]);
-    let field = json!({ "type": "text", "fields": { "raw": { "type": "keyword" } } });
-    change_active(&search, "_mapping", json!({ "properties": { "v": field } }));
-    change_active(&search, "_settings", json!({ "max_result_window": 30 }));
     let former = search.index("docs");
     worker.load(200, &[("a", Some("1"))]);
     search.ok("PUT", &format!("/{former}/_alias/docs-late"), json!({}));
     search.net.pass(Duration::from_secs(7200));
     worker.sink.maintain(200).unwrap();
     let logged = search.net.logged.borrow().join("\n");
-    for lost in [
-        "the fields `v.raw` of",
-        "in `max_result_window`; to keep",
-        "-late` from it",
-    ] {
-        assert!(logged.contains(lost), "{lost}: {logged}");
-    }
+    assert!(logged.contains("-late` from it"), "{logged}");
+}
 
-    let advised = json!({ "settings": { "max_result_window": 30 }, "fields": { "v": field } });
-    Worker::start(&search, advised).load(300, &[("a", Some("1"))]);
-    let active = active(&search);
-    assert_eq!(active["settings"]["index"]["max_result_window"], "30");
-    assert!(active["mappings"]["properties"]["v"]["fields"]["raw"].is_object());
+fn active_fields(search: &Search) -> Value {
+    active(search)["mappings"]["properties"].take()
+}
+
+#[test]
+fn added_fields_follow_every_snapshot() {
+    let search = Search::start();
+    Worker::start(&search, json!({})).load(100, &[("a", Some("1"))]);
+    let raw = json!({ "type": "keyword" });
+    let v = json!({ "type": "text", "fields": { "raw": raw }, "copy_to": ["note"] });
+    let added = json!({ "properties": { "v": v, "note": { "type": "keyword" } } });
+    change_active(&search, "_mapping", added);
+    let fields = active_fields(&search);
+    for upper in [200, 300] {
+        let mut worker = Worker::start(&search, json!({}));
+        worker.change(upper - 10, &[]).unwrap();
+        worker.load(upper, &[("a", Some("Two Words"))]);
+        assert_eq!(active_fields(&search), fields);
+        let query = json!({ "query": { "term": { "v.raw": "Two Words" } } });
+        let found = search.ok("POST", "/docs/_search", query);
+        assert_eq!(found["hits"]["hits"][0]["_id"], "a");
+    }
+    assert_eq!(check(&search).unwrap(), "");
+}
+
+#[test]
+fn the_fields_of_removed_columns_and_settings_do_not_come_back() {
+    for is_from_0_1_9 in [false, true] {
+        let search = Search::start();
+        let v = json!({ "type": "text", "fields": { "raw": { "type": "keyword" } } });
+        let settings = json!({ "fields": { "v": v } });
+        let text = |name| (name, ColumnType::Text);
+        let wide = [typed("v", &[text("k"), text("v"), text("gone")])];
+        let mut worker = Worker::with(&search, &settings, &wide);
+        worker.write(Some(100), &[0], []).unwrap();
+        if is_from_0_1_9 {
+            let mut meta = active(&search)["mappings"]["_meta"].take();
+            let record = meta["mz_wasm_sink_settings"].as_object_mut().unwrap();
+            record.remove("fields").unwrap();
+            change_active(&search, "_mapping", json!({ "_meta": meta }));
+            let mut upgraded = Worker::with(&search, &settings, &wide);
+            upgraded.write(Some(150), &[], []).unwrap();
+        }
+        Worker::start(&search, json!({})).load(200, &[("a", Some("1"))]);
+        let fields = active_fields(&search);
+        assert_eq!(fields["gone"], Value::Null);
+        assert_eq!(fields["v"]["fields"]["raw"], Value::Null);
+    }
+}
+
+#[test]
+#[ignore = "needs a real server: cargo xtask test --only opensearch"]
+fn real_server_keeps_added_analyzers_and_aliases_unless_their_field_is_gone() {
+    let search = Search::start();
+    Worker::start(&search, json!({})).load(100, &[("a", Some("1"))]);
+    let index = search.index("docs");
+    search.ok("POST", &format!("/{index}/_close"), Value::Null);
+    let analyzer = json!({ "tokenizer": "keyword", "filter": ["lowercase"] });
+    let analysis = json!({ "analysis": { "analyzer": { "whole": analyzer } } });
+    change_active(&search, "_settings", analysis);
+    search.ok("POST", &format!("/{index}/_open"), Value::Null);
+    let whole = json!({ "type": "text", "analyzer": "whole" });
+    let added = json!({
+        "k": { "type": "text", "fields": { "whole": whole } },
+        "title": { "type": "alias", "path": "v" },
+    });
+    change_active(&search, "_mapping", json!({ "properties": added }));
+    let fields = active_fields(&search);
+    Worker::start(&search, json!({})).load(200, &[("a", Some("1"))]);
+    assert_eq!(active_fields(&search), fields);
+
+    let narrow = [typed("v", &[("k", ColumnType::Text)])];
+    let mut worker = Worker::with(&search, &json!({}), &narrow);
+    worker.write(Some(300), &[0], []).unwrap();
+    assert_eq!(active_fields(&search)["k"], fields["k"]);
+    let logged = search.net.logged.borrow().join("\n");
+    assert!(logged.contains("`title` does not fit"), "{logged}");
 }
 
 #[test]

@@ -1,8 +1,10 @@
 //! Fields sort and filter by their type, and are read back as the view has them.
 
 use mz_sink_guest::{Chunk, ColumnData, ColumnType, ReadBack, Values};
+use opensearch_sim::Options;
 use serde_json::{Value, json};
 
+use crate::additions::active;
 use crate::support::{Search, Worker, columns, told, typed};
 
 /// Rows whose key `k` and value `v` have the same text.
@@ -167,6 +169,54 @@ fn a_vector_field_enables_knn() {
         found[search.index("docs")]["settings"]["index"]["knn"],
         "true"
     );
+}
+
+/// Loads a vector and a column `v`, and returns the settings of the index and the text of a search.
+fn load_beside_vector(search: &Search, ty: ColumnType, value: &str) -> (Value, String) {
+    let vector = ColumnType::Other("real[]".into());
+    let view = typed("v", &[("k", ColumnType::Text), ("e", vector), ("v", ty)]);
+    let settings = json!({ "fields": { "e": { "type": "knn_vector", "dimension": 2 } } });
+    let mut worker = Worker::with(search, &settings, &[view]);
+    let row = ["a", "{1,0.5}", value].map(|text| ColumnData::new(None, Values::texts([text])));
+    let chunk = columns(0, 99, vec![0], row.into());
+    worker.write(Some(100), &[0], [chunk]).expect("a snapshot");
+    let found = search.net.ask("POST", "/docs/_search", "{}".into());
+    let found = String::from_utf8(found.expect("a response").body).expect("UTF-8");
+    (active(search)["settings"]["index"].take(), found)
+}
+
+#[test]
+fn json_keeps_its_digits_beside_a_vector() {
+    let json = r#"{"n":0.12345678901234567890123}"#;
+    let (_, found) = load_beside_vector(&Search::emulated(), ColumnType::Json, json);
+    assert!(found.contains(json), "{found}");
+
+    let older = Search::with(Options {
+        refuses_derived_source: true,
+        ..Options::default()
+    });
+    load_beside_vector(&older, ColumnType::Json, json);
+    assert_eq!(older.seen("docs").len(), 1);
+}
+
+#[test]
+fn vectors_are_stored_once_if_no_column_would_be_rounded() {
+    let numeric = "0.12345678901234567890123";
+    let search = Search::emulated();
+    let (settings, found) = load_beside_vector(&search, ColumnType::Numeric(None), numeric);
+    assert_eq!(settings["knn"], "true");
+    assert!(found.contains(numeric), "{found}");
+}
+
+#[test]
+fn a_text_beyond_the_limit_of_a_term_is_stored_and_searchable_by_its_words() {
+    let search = Search::start();
+    let long = "word ".repeat(10_000);
+    let mut worker = Worker::start(&search, json!({}));
+    worker.load(100, &[("a", Some(&long))]);
+    let query = json!({ "query": { "match": { "v": "word" } } });
+    let found = search.ok("POST", "/docs/_search", query);
+    assert_eq!(found["hits"]["hits"][0]["_source"]["v"], long);
 }
 
 #[test]

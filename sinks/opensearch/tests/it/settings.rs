@@ -159,14 +159,27 @@ fn a_change_of_the_index_itself_is_not_undone() {
     let settings = json!({ "max_result_window": 20 });
     snapshot(&search, &settings);
     change_active(&search, "_settings", json!({ "max_result_window": 30 }));
-    let logged = restart(&search, &settings);
-    assert!(
-        logged.contains("differs from `settings` in `max_result_window`"),
-        "{logged}"
-    );
+    for _ in 0..2 {
+        assert_eq!(restart(&search, &settings), "");
+        assert_eq!(check_with(&search, config(&settings)).unwrap(), "");
+        let logged = snapshot(&search, &settings);
+        assert!(!logged.contains("differs"), "{logged}");
+        assert_eq!(setting(&search, "docs", "max_result_window"), "30");
+    }
     assert_eq!(restart(&search, &json!({})), "");
     snapshot(&search, &json!({}));
     assert_eq!(setting(&search, "docs", "max_result_window"), "30");
+}
+
+#[test]
+fn an_edit_overrides_a_change_of_the_index_itself() {
+    for apply in [restart, snapshot] {
+        let search = Search::emulated();
+        snapshot(&search, &json!({ "number_of_replicas": 2 }));
+        change_active(&search, "_settings", json!({ "number_of_replicas": 3 }));
+        apply(&search, &json!({ "number_of_replicas": 4 }));
+        assert_eq!(setting(&search, "docs", "number_of_replicas"), "4");
+    }
 }
 
 #[test]

@@ -257,7 +257,8 @@ async fn a_restored_index_stops_the_sink_until_a_resnapshot() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long-running"]
 async fn documents_that_the_server_rewrites_are_compared_by_value() {
-    let vector = "fields.e = { type = 'knn_vector', dimension = 2 }";
+    let vector = "fields.e = { type = 'knn_vector', dimension = 2 }\n\
+                  settings = { 'knn.derived_source.enabled' = true }";
     compare_rewritten(&Search::emulated().await.unwrap(), vector).await;
     // The real server of these tests has no k-NN plugin, but a `_source` filter has the same effect.
     let search = Search::start().await.unwrap();
