@@ -84,12 +84,17 @@ impl Server {
     /// # Errors
     /// Returns an error if it does not form.
     pub async fn cluster_with(lines: &[&str]) -> Result<Vec<Self>> {
+        let ranges = [["0", "5460"], ["5461", "10922"], ["10923", "16383"]];
+        Self::cluster_of(ranges, lines).await
+    }
+
+    /// Starts a cluster whose three primaries have the slots from the first to the last of each range.
+    ///
+    /// # Errors
+    /// Returns an error if it does not form.
+    pub async fn cluster_of(ranges: [[&str; 2]; 3], lines: &[&str]) -> Result<Vec<Self>> {
         let mut nodes: Vec<Self> = Vec::new();
-        for (epoch, [first, last]) in [
-            ("1", ["0", "5460"]),
-            ("2", ["5461", "10922"]),
-            ("3", ["10923", "16383"]),
-        ] {
+        for (epoch, [first, last]) in ["1", "2", "3"].into_iter().zip(ranges) {
             let node = Self::start(&[&CLUSTER_NODE, lines].concat()).await?;
             node.query::<()>(&["CLUSTER", "SET-CONFIG-EPOCH", epoch])
                 .await?;

@@ -2,7 +2,7 @@
 
 pub(crate) const SLOTS: u16 = 16384;
 
-/// Every 256th slot has a probe, so each primary with that many consecutive slots has one.
+/// The slots that have a regular probe. Each primary with 256 consecutive slots has one of them.
 pub(crate) fn probed() -> impl Iterator<Item = u16> {
     (0..SLOTS).step_by(256)
 }

@@ -112,6 +112,8 @@ pub struct Store<H> {
     pub(crate) watch: Watch,
     /// Only in a cluster, which includes a sharded server behind a proxy.
     pub(crate) tags: Option<Tags>,
+    /// The ticket from which a write looks for primaries without a probe again.
+    pub(crate) slot_map_due: u64,
     /// Detected when a key is first written that the policies would hash differently.
     hashing_policy: Option<HashingPolicy>,
     /// Whether the write in progress is the repeat of one that `maxmemory` has refused.
@@ -142,6 +144,7 @@ impl<H: Redis> Store<H> {
             has_warned: false,
             watch: Watch::default(),
             tags: None,
+            slot_map_due: 0,
             hashing_policy: None,
             is_full: false,
             rules,
@@ -321,8 +324,10 @@ impl<H: Redis> Store<H> {
             let fences = (0..SLOTS).map(|slot| tags.key(&self.key, "fence", slot));
             let probes = slots::probed()
                 .flat_map(|slot| ["probe", "owner"].map(|kind| tags.key(&self.key, kind, slot)));
+            let extra_probes = self.extra_probes()?.into_iter();
             let commands: Vec<_> = fences
                 .chain(probes)
+                .chain(extra_probes.map(|slot| tags.key(&self.key, "probe", slot)))
                 .map(|key| Command::new("UNLINK").arg(key))
                 .collect();
             for commands in commands.chunks(SLOTS_PER_CALL) {

@@ -10,8 +10,9 @@ use crate::memory::{self, is_out_of_memory};
 use crate::operation::{self, Operation};
 use crate::ownership::{Owner, Record};
 use crate::pattern::Pattern;
+use crate::probes;
 use crate::receipt::{Piece, Receipt, count_entries};
-use crate::slots::{self, SLOTS};
+use crate::slots::SLOTS;
 use crate::store::{SLOTS_PER_CALL, Store, not_committed, outcome, state_key, superseded};
 
 /// The limits of a piece, which keep its script at a few milliseconds. The first allows 1,000 strings.
@@ -35,21 +36,18 @@ const REFRESH: &str = concat!(
     include_str!("lua/refresh.lua")
 );
 const SLOT: &str = concat!(include_str!("lua/apply.lua"), include_str!("lua/slot.lua"));
-const PROBE: &str = include_str!("lua/probe.lua");
-const FORGET: &str = concat!(
-    include_str!("lua/guard.lua"),
-    include_str!("lua/forget.lua")
-);
 
 /// Collects operations, and sends them in fenced pieces.
 pub struct Write<'a, H> {
     /// The store that is written to.
     pub store: &'a mut Store<H>,
-    expected: &'a str,
+    pub(crate) expected: &'a str,
     /// Identifies the attempt: its ticket in a cluster, and otherwise a digest of its checkpoint.
     attempt: String,
     /// In a cluster, the ticket of the last commit.
-    committed: String,
+    pub(crate) committed: String,
+    /// In a cluster, the slots that have a probe in addition to the regular ones.
+    pub(crate) extra_probes: Vec<u16>,
     /// What the last piece has stored as its token; empty before the first.
     previous: String,
     pieces: u64,
@@ -78,6 +76,7 @@ impl<'a, H: Redis> Write<'a, H> {
             expected: expected.unwrap_or_default(),
             attempt,
             committed: String::new(),
+            extra_probes: Vec::new(),
             previous: String::new(),
             pieces: 0,
             written: BTreeMap::new(),
@@ -100,6 +99,7 @@ impl<'a, H: Redis> Write<'a, H> {
             .map(Option::unwrap_or_default);
             write.attempt = values.next().unwrap_or_default();
             write.committed = values.next().unwrap_or_default();
+            write.extra_probes = probes::parse_slots(&values.next().unwrap_or_default());
             write.previous.clone_from(&write.attempt);
         }
         Ok(write)
@@ -319,33 +319,6 @@ impl<'a, H: Redis> Write<'a, H> {
             if !fences.into_iter().eq(expected) {
                 return Err(superseded());
             }
-        }
-        Ok(())
-    }
-
-    /// In a cluster, deletes the checkpoint if another primary has lost a commit, so that the host takes a new
-    /// snapshot. On one primary, data and checkpoint are lost together.
-    pub fn detect_loss(&mut self) -> Result {
-        if self.store.tags.is_some() {
-            // A replica that has a probe's ticket then also has the rows before it.
-            self.flush()?;
-        }
-        let Some(tags) = &self.store.tags else {
-            return Ok(());
-        };
-        let probe = |slot| {
-            self.store
-                .bookkeeping(PROBE, tags.key(&self.store.key, "probe", slot))
-                .args([&*self.attempt, &self.committed])
-        };
-        let lost = Reply::Array(vec![Reply::Bytes("lost".into())]);
-        if self
-            .store
-            .send(slots::probed().map(probe).collect())?
-            .contains(&lost)
-        {
-            outcome(self.store.read(self.store.guarded(FORGET, self.expected))?)?;
-            return Err(Error::Conflict(None));
         }
         Ok(())
     }

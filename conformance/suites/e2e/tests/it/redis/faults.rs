@@ -310,3 +310,43 @@ async fn a_cluster_failover_in_the_middle_of_a_batch_leaves_no_stale_key() {
     let mut host = redis.spawn("run", &config).unwrap();
     redis.caught_up(&table, &mut host).await.unwrap();
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Redis"]
+async fn a_flushed_primary_with_few_slots_is_refilled() {
+    const LOST: &str = "the target has lost data";
+    let ranges = [["0", "8000"], ["8001", "8100"], ["8101", "16383"]];
+    let nodes = Server::cluster_of(ranges, &[]).await.unwrap();
+    let redis = Redis::with(nodes).await.unwrap();
+    let small = &redis.nodes[1];
+    let table = filled(&redis, 1500).await;
+    let config = redis.config(&[&table]);
+    let rows = format!("{}:*", table.name);
+    let count = async || redis.keys(&rows).await.unwrap().len();
+    let mut host = redis.spawn("run", &config).unwrap();
+    redis.caught_up(&table, &mut host).await.unwrap();
+    assert!(!small.cli(&["KEYS", &rows]).await.unwrap().is_empty());
+    small.cli(&["FLUSHALL"]).await.unwrap();
+    host.until_logged(LOST).await;
+    redis.caught_up(&table, &mut host).await.unwrap();
+    assert_eq!(count().await, 1500);
+    drop(host);
+
+    // The primary has no probe yet, as after an upgrade or a resharding.
+    for is_flushed in [false, true] {
+        let forget = ["-c", "HDEL", "mz-wasm-sink:e2e", "probed"];
+        assert_eq!(small.cli(&forget).await.unwrap(), "1");
+        let probe = small.cli(&["KEYS", "*:probe:*"]).await.unwrap();
+        assert_eq!(small.cli(&["DEL", &probe]).await.unwrap(), "1");
+        if is_flushed {
+            small.cli(&["FLUSHALL"]).await.unwrap();
+        }
+        let mut host = redis.spawn("run", &config).unwrap();
+        redis.committed(&table, &mut host).await.unwrap();
+        assert_eq!(count().await, 1500);
+        let output = host.output();
+        assert!(is_flushed || !output.contains(LOST), "{output}");
+    }
+    redis.ends("retire --yes", &config, 0).await.unwrap();
+    assert_eq!(redis.keys("*").await.unwrap(), ["mz-wasm-sink:e2e"]);
+}
