@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "only tests use it")]
 
 mod budget;
+mod defaults;
 mod deploy;
 mod fixture;
 mod hostile_files;
