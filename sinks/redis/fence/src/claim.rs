@@ -21,8 +21,9 @@ use std::collections::BTreeMap;
 use mz_sink_guest::redis::Redis;
 use mz_sink_guest::{Error, Level, Log, Result};
 
-use crate::ownership::{ExpiryRule, Owner, Peers, peers_denied, unless_denied};
+use crate::ownership::{ExpiryRule, Owner};
 use crate::pattern::Pattern;
+use crate::peers::{Peers, peers_denied, unless_denied};
 use crate::store::{READ_PEERS, Store, outcome, state_key};
 use crate::stored_layout::{StoredLayout, ValueFormat};
 use crate::write::Write;

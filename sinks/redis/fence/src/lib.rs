@@ -23,6 +23,7 @@ mod operation;
 mod overlap;
 mod ownership;
 mod pattern;
+mod peers;
 mod probes;
 mod receipt;
 mod shape;

@@ -1,47 +1,48 @@
-//! What each sink in a database owns, as recorded in its state.
+//! What a sink owns in a database, as its state records it.
+//!
+//! A sink owns the keys that match its *patterns*, whether or not those keys exist. Two fields of its state
+//! hold that: `owned` lists the patterns of its rows, and `ownership` is a [`Record`] of everything else.
+//! [`crate::claim`] changes both, and [`crate::peers`] reads those of the other sinks.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use mz_sink_guest::Result;
 use mz_sink_guest::redis::{Command, Redis, Reply};
-use mz_sink_guest::{Error, Result};
 use serde::{Deserialize, Serialize};
 
 use crate::claim::displaced;
 use crate::pattern::Pattern;
-use crate::store::{Cursor, FULL_SCAN_COUNT, KEY_PREFIX, READ_PEERS, SLOTS_PER_CALL, State, Store};
+use crate::store::{State, Store};
 use crate::stored_layout::StoredLayout;
 
-/// SCAN without the markers of retired sinks, of which the test kit leaves hundreds.
-const PEERS: &str = include_str!("lua/peers.lua");
-
-pub(crate) const UNREADABLE: &str = "ownership-unreadable";
-
-/// The field `ownership` of a sink's state. Releases that do not know it ignore it.
+/// The field `ownership` of a sink's state. An older state lacks this field, or some of its members.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Record {
-    /// Whether its patterns have been compared with those of all other sinks.
+    /// Whether some claim has compared the sink's patterns with those of all other sinks.
     pub is_verified: bool,
-    /// Whether all its patterns passed a claim. Without access to the other sinks, that shows that each had no keys.
+    /// Whether all of the sink's patterns have passed a claim. If the ACL hid other sinks from that claim,
+    /// then no key matched the pattern at that time.
     pub is_exclusive: bool,
-    /// Whether its ACL hid other sinks from its last claim.
+    /// Whether the ACL hid other sinks from the last claim.
     pub is_blind: bool,
-    /// The patterns in `owned` that it has not written to. Any key there is someone else's.
+    /// The patterns in `owned` that the sink has not written to. A key that matches one is someone else's.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub vacant: Vec<Pattern>,
-    /// The formats that it may have written under the patterns in `owned`.
+    /// The formats of the values that the sink may have written under the patterns in `owned`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub layouts: Vec<StoredLayout>,
-    /// How the keys of each view expire, as of its last snapshot.
+    /// How the keys of each view expire, as of the view's last snapshot.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub expiry: BTreeMap<String, ExpiryRule>,
-    /// The streams that it appends to. They are not in `owned`, whose keys get swept.
+    /// The streams that the sink appends to. They are not in `owned`, because a sweep deletes those keys.
     pub streams: Vec<Pattern>,
     /// The patterns of a claim in progress.
     pub claiming: Vec<Pattern>,
-    /// The sink that has taken over some of its keys.
+    /// The id of the sink that has taken over some of this sink's keys.
     pub displaced_by: Option<String>,
-    /// The sinks that it has taken keys from. They cannot take them back, even if they lose their own state.
+    /// The ids of the sinks whose keys this sink has taken over. They cannot take those keys back, even if
+    /// they lose their own state.
     pub predecessors: BTreeSet<String>,
 }
 
@@ -52,33 +53,36 @@ pub struct ExpiryRule {
     pub ttl_ms: Option<u64>,
     /// The column with the expiry time.
     pub column: Option<String>,
-    /// The server's time when the snapshot began. Every key was written after it.
+    /// The server's time when the view's snapshot began. Every key was written after that time.
     pub since_ms: u64,
 }
 
-/// A sink and its keys.
+/// A sink and the keys that it owns.
 #[derive(Clone)]
 pub struct Owner {
-    /// Its sink id.
+    /// The sink id, escaped as in the key of the sink's state.
     pub id: String,
-    /// The patterns under which it may have written rows.
+    /// The patterns under which the sink may have written rows.
     pub owned: Vec<Pattern>,
     pub(crate) record: Record,
-    /// What the fields above were parsed from.
+    /// The stored fields from which `owned` and `record` were parsed.
     pub(crate) state: State,
 }
 
 impl Owner {
+    /// Parses the state of the sink `id`. A sink without a state owns nothing.
     pub(crate) fn parse(id: &str, state: State) -> Result<Self> {
+        let owned = serde_json::from_str(state.owned.as_deref().unwrap_or("[]"))?;
+        let record = serde_json::from_str(state.ownership.as_deref().unwrap_or("{}"))?;
         Ok(Self {
             id: id.into(),
-            owned: serde_json::from_str(state.owned.as_deref().unwrap_or("[]"))?,
-            record: serde_json::from_str(state.ownership.as_deref().unwrap_or("{}"))?,
+            owned,
+            record,
             state,
         })
     }
 
-    /// The patterns under which it has not written any row yet.
+    /// The patterns under which the sink has not written any row yet.
     pub fn vacant(&self) -> &[Pattern] {
         &self.record.vacant
     }
@@ -88,200 +92,91 @@ impl Owner {
         &self.record.expiry
     }
 
+    /// The patterns of the sink's rows and streams.
     pub(crate) fn patterns(&self) -> impl Iterator<Item = &Pattern> {
         self.owned.iter().chain(&self.record.streams)
     }
 
+    /// Whether some key matches both `pattern` and a pattern of this sink.
     pub(crate) fn overlaps(&self, pattern: &Pattern) -> bool {
         self.patterns().any(|own| !own.is_disjoint(pattern))
     }
 
     /// Whether this sink writes keys of `other`, and its ACL keeps it from noticing.
     pub(crate) fn has_written_blindly_to(&self, other: &Self) -> bool {
-        let is_shared = |own: &Pattern| other.overlaps(own) && !self.vacant().contains(own);
-        self.record.is_blind && self.record.displaced_by.is_none() && self.patterns().any(is_shared)
+        let has_stopped = self.record.displaced_by.is_some();
+        if !self.record.is_blind || has_stopped {
+            return false;
+        }
+        let mut written = self.patterns().filter(|own| !self.vacant().contains(own));
+        written.any(|own| other.overlaps(own))
     }
 
     /// Gives up every pattern that overlaps one of `lost`.
     pub(crate) fn release(&mut self, lost: &[Pattern]) {
-        let is_kept = |own: &Pattern| lost.iter().all(|lost| own.is_disjoint(lost));
+        let is_kept = |own: &Pattern| lost.iter().all(|pattern| own.is_disjoint(pattern));
         self.owned.retain(is_kept);
-        self.record.vacant.retain(is_kept);
-        self.record.streams.retain(is_kept);
-        self.record
-            .layouts
-            .retain(|layout| is_kept(&layout.pattern));
+        let record = &mut self.record;
+        record.vacant.retain(is_kept);
+        record.streams.retain(is_kept);
+        record.layouts.retain(|layout| is_kept(&layout.pattern));
     }
 
-    /// The committed frontier, if there is one.
+    /// The frontier in the sink's checkpoint; `None` before its first commit.
     pub(crate) fn frontier(&self) -> Option<u64> {
-        let checkpoint: serde_json::Value =
-            serde_json::from_str(self.state.checkpoint.as_deref()?).ok()?;
-        checkpoint.get("frontier")?.as_str()?.parse().ok()
+        let text = self.state.checkpoint.as_deref()?;
+        let checkpoint: serde_json::Value = serde_json::from_str(text).ok()?;
+        checkpoint["frontier"].as_str()?.parse().ok()
     }
 
-    /// Whether this is the operator's sink, or both belong to one tenant. The ids of tenants are `TENANT.NAME`.
+    /// Whether this sink may take keys from `other`. An operator's sink may take them from any sink, and a
+    /// tenant's sink only from those of the same tenant.
     pub(crate) fn has_authority_over(&self, other: &Self) -> bool {
-        let tenant = |id: &str| id.split_once('.').map(|(tenant, _)| tenant.to_owned());
-        tenant(&self.id).is_none_or(|own| Some(own) == tenant(&other.id))
+        self.tenant().is_none() || self.tenant() == other.tenant()
     }
-}
 
-/// The other sinks in the database.
-#[derive(Default)]
-pub(crate) struct Peers {
-    pub known: Vec<Owner>,
-    /// Whether the ACL hides some.
-    pub is_incomplete: bool,
-}
-
-/// `None` if the ACL refuses the call.
-pub(crate) fn unless_denied<T>(result: Result<T>) -> Result<Option<T>> {
-    match result {
-        Err(Error::Permanent(failure)) if failure.code == "redis-denied" => Ok(None),
-        result => result.map(Some),
+    /// The tenant in an id of the form `TENANT.NAME`; `None` for an operator's sink.
+    fn tenant(&self) -> Option<&str> {
+        let (tenant, _name) = self.id.split_once('.')?;
+        Some(tenant)
     }
-}
-
-pub(crate) fn peers_denied(problem: &str, advice: &str) -> Error {
-    Error::permanent(
-        "redis-denied",
-        format!(
-            "{problem}, and the Redis user cannot check which keys other sinks own; add `+scan {READ_PEERS}` to its ACL{advice}"
-        ),
-    )
 }
 
 impl<H: Redis> Store<H> {
-    /// This sink and its keys, as of the last call.
+    /// This sink and its keys, as of the last call to Redis.
     pub fn owner(&self) -> Result<Owner> {
         Owner::parse(&self.id, self.state.clone())
     }
 
-    /// Fails with `displaced` if another sink has taken over keys of this one. It reads the current state.
+    /// Reads the sink's state, and fails with `displaced` if another sink has taken over some of its keys.
     pub fn check_not_displaced(&self) -> Result {
         let state = State::of(self.read(State::query(&self.id))?);
-        match Owner::parse(&self.id, state)?.record.displaced_by {
+        let current = Owner::parse(&self.id, state)?;
+        match current.record.displaced_by {
             Some(successor) => Err(displaced(&successor)),
             None => Ok(()),
         }
     }
 
-    /// Adds the copies of `owned` in a cluster, whose other primaries keep their keys if the one with the state
-    /// loses its own.
+    /// Restores `owner.owned` from its copies if the sink's state lacks that field.
+    ///
+    /// In a cluster, the primary with the state can lose its data while the others keep the sink's rows. So
+    /// those primaries have copies of `owned`.
     pub(crate) fn with_copies(&self, mut owner: Owner) -> Result<Owner> {
-        if owner.state.owned.is_none() {
-            let keys = self.copy_keys(&owner.id).into_iter();
-            let replies = self.send(keys.map(|key| Command::new("GET").arg(key)).collect())?;
-            for copy in replies.into_iter().filter_map(Reply::into_text) {
-                for pattern in serde_json::from_str::<Vec<Pattern>>(&copy)? {
-                    if !owner.owned.contains(&pattern) {
-                        owner.owned.push(pattern);
-                    }
+        if owner.state.owned.is_some() {
+            return Ok(owner);
+        }
+        let keys = self.copy_keys(&owner.id).into_iter();
+        let reads = keys.map(|key| Command::new("GET").arg(key));
+        let replies = self.send(reads.collect())?;
+        for copy in replies.into_iter().filter_map(Reply::into_text) {
+            let patterns: Vec<Pattern> = serde_json::from_str(&copy)?;
+            for pattern in patterns {
+                if !owner.owned.contains(&pattern) {
+                    owner.owned.push(pattern);
                 }
             }
         }
         Ok(owner)
     }
-
-    /// Finds the other sinks with SCAN. It returns every key that exists throughout, whatever the ACL's patterns.
-    pub(crate) fn peers(&self) -> Result<Peers> {
-        // In a cluster, a script cannot read the keys of several slots.
-        let scan = if self.tags.is_some() {
-            Command::new("SCAN")
-        } else {
-            Command::eval(PEERS, Vec::new())
-        };
-        self.scan_peers(
-            &scan,
-            &mut Some("0".into()),
-            usize::MAX,
-            FULL_SCAN_COUNT,
-            &BTreeSet::new(),
-        )
-    }
-
-    /// The sinks on the next pages of a SCAN.
-    pub(crate) fn scan_peers(
-        &self,
-        scan: &Command,
-        cursor: &mut Cursor,
-        pages: usize,
-        count: usize,
-        ignored: &BTreeSet<String>,
-    ) -> Result<Peers> {
-        let mut peers = Peers::default();
-        let mut ids = BTreeSet::new();
-        let glob = format!("{KEY_PREFIX}*");
-        for _ in 0..pages {
-            if cursor.is_none() {
-                break;
-            }
-            let page = unless_denied(self.scan_with(scan.clone(), &glob, cursor, count))?;
-            peers.is_incomplete |= page.is_none();
-            for key in page.flatten().unwrap_or_default() {
-                let key = String::from_utf8_lossy(&key);
-                ids.extend(key.split(':').nth(1).map(String::from));
-            }
-        }
-        ids.retain(|id| *id != self.id && !ignored.contains(id));
-        for ids in Vec::from_iter(ids).chunks(SLOTS_PER_CALL) {
-            let replies = self.send_unchecked(ids.iter().map(|id| State::query(id)).collect())?;
-            for (id, reply) in ids.iter().zip(replies) {
-                if matches!(&reply, Reply::Error(text) if text.starts_with("WRONGTYPE")) {
-                    continue;
-                }
-                let peer = reply.checked().and_then(|reply| {
-                    let peer = Owner::parse(id, State::of(reply)).map_err(|_| damaged(id))?;
-                    self.with_copies(peer)
-                });
-                match unless_denied(peer)? {
-                    Some(peer) => peers.known.push(peer),
-                    None => peers.is_incomplete = true,
-                }
-            }
-        }
-        Ok(peers)
-    }
-
-    /// This sink with only the patterns whose keys a removal deletes, and the overlapping patterns of other
-    /// sinks, whose keys it keeps.
-    /// With `needs_proof`, this fails if a sink that the ACL hides could own some of the keys.
-    pub fn removable(&self, needs_proof: bool) -> Result<(Owner, Vec<Pattern>)> {
-        let mut own = self.with_copies(self.owner()?)?;
-        if own.owned.is_empty() {
-            return Ok((own, Vec::new()));
-        }
-        let peers = self.peers()?;
-        if peers.is_incomplete {
-            if needs_proof && !own.record.is_verified && !own.record.is_exclusive {
-                return Err(peers_denied(
-                    "this sink's keys may also belong to another sink",
-                    ", or retire the sink with --keep-data",
-                ));
-            }
-            own.owned
-                .retain(|pattern| !own.record.vacant.contains(pattern));
-        }
-        let mut foreign = Vec::new();
-        for Owner { owned, record, .. } in peers.known {
-            foreign.extend(owned.into_iter().chain(record.streams));
-            if own.record.displaced_by.is_some() {
-                // The takeover may be in progress.
-                foreign.extend(record.claiming);
-            }
-        }
-        foreign.retain(|pattern| own.overlaps(pattern));
-        Ok((own, foreign))
-    }
-}
-
-fn damaged(id: &str) -> Error {
-    let id: String = id.escape_debug().take(128).collect();
-    Error::permanent(
-        UNREADABLE,
-        format!(
-            "cannot parse the ownership record in the hash {KEY_PREFIX}{id}; upgrade this sink if a newer version wrote the record, or delete the hash"
-        ),
-    )
 }

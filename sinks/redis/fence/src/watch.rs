@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use mz_sink_guest::redis::{Command, Redis};
 use mz_sink_guest::{Error, Level, Log, Result};
 
-use crate::ownership::UNREADABLE;
+use crate::peers::UNREADABLE;
 use crate::store::{Cursor, SCAN_COUNT, Store};
 
 /// Together, these bound the load on a large database.
