@@ -145,6 +145,7 @@ impl<H: Redis + Log> Sink for StreamsSink<H> {
             // stream, or this sink could never be retired.
             if info.rows > 0 || info.lower != info.upper || !info.snapshot_of.is_empty() {
                 prepare(&mut write, &self.context, &self.streams, info.upper)?;
+                check_entries(&write, &self.context, &info.snapshot_of)?;
             }
             let mut positions = Positions::default();
             let context = &self.context;
@@ -217,6 +218,34 @@ fn prepare<H: Redis + Log>(
         );
     }
     Ok(())
+}
+
+/// Fails if Redis has lost committed entries of a stream, until a snapshot of all of that stream's views.
+fn check_entries(
+    write: &Write<impl Redis>,
+    context: &Context<Settings>,
+    snapshot_of: &[u32],
+) -> Result {
+    let mut continued = Vec::new();
+    let mut reloaded = Vec::new();
+    for (index, view) in (0..).zip(&context.views) {
+        let stream = context.config.stream(&view.name);
+        if snapshot_of.contains(&index) {
+            reloaded.push(stream);
+        } else {
+            continued.push(stream);
+        }
+    }
+    if let Some(stream) = write.find_lost_stream(&continued)? {
+        let message = format!(
+            "a primary of the cluster has lost committed entries of the stream `{stream}`, as in a \
+             flush or a failover, so consumers may have missed changes; run `mz-wasm-sink resnapshot` \
+             to send every row again"
+        );
+        return Err(Error::permanent("entries-lost", message));
+    }
+    reloaded.retain(|stream| !continued.contains(stream));
+    write.forget_entries(&reloaded)
 }
 
 /// Queues an entry for each row.

@@ -30,6 +30,7 @@ mod shape;
 mod slots;
 mod store;
 mod stored_layout;
+mod stream_loss;
 mod watch;
 mod write;
 

@@ -62,6 +62,12 @@ impl Receipt {
         }
     }
 
+    /// Returns each stream with the piece that has its last entry.
+    pub(crate) fn last_pieces(&self) -> impl Iterator<Item = (&[u8], &Piece)> {
+        let streams = self.0.iter();
+        streams.map(|(stream, appended)| (stream.as_slice(), &appended.piece))
+    }
+
     /// How many entries were appended to a stream.
     pub fn entries(&self, stream: &[u8]) -> u64 {
         self.0.get(stream).map_or(0, |appended| appended.entries)

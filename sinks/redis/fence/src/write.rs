@@ -331,6 +331,7 @@ impl<'a, H: Redis> Write<'a, H> {
             // Confirm after the probes of `detect_loss`, so that the next batch detects any later
             // loss.
             self.confirm()?;
+            self.record_entries()?;
         }
         if let Some(refusal) = self.refusal.take() {
             self.flush()?;
@@ -398,7 +399,7 @@ impl<'a, H: Redis> Write<'a, H> {
     }
 
     /// What a piece stores in a slot. The fraction is too small to change the ticket's value as a Lua number.
-    fn fence(&self, piece: u64) -> String {
+    pub(crate) fn fence(&self, piece: u64) -> String {
         format!("{}.{piece:012}", self.attempt)
     }
 

@@ -226,3 +226,45 @@ async fn the_first_snapshot_of_an_added_view_is_ignored_too() {
     sql(&redis, &added, "UPDATE $t SET v = 'new'").await;
     assert_eq!(run(&[&first, &added]).await, 1);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Redis"]
+async fn a_stream_that_another_primary_has_lost_stops_the_sink_until_a_snapshot() {
+    let redis = Redis::with(Server::cluster().await.unwrap()).await.unwrap();
+    let table = filled(&redis, 3).await;
+    let node_of = async |key: &str| {
+        let slot = redis.nodes[0].cli(&["CLUSTER", "KEYSLOT", key]).await;
+        let slot: usize = slot.unwrap().parse().unwrap();
+        usize::from(slot > 5460) + usize::from(slot > 10922)
+    };
+    // These two keys are on different primaries.
+    let is_with_state = node_of("b").await == node_of("mz-wasm-sink:e2e").await;
+    let stream = if is_with_state { "a" } else { "b" };
+    let node = &redis.nodes[node_of(stream).await];
+    let config = edited(
+        &redis.config(&[&table]),
+        "builtin:redis",
+        "builtin:redis-streams",
+    ) + &format!("streams.{} = '{stream}'", table.name);
+    let length = async || node.cli(&["XLEN", stream]).await.unwrap();
+    redis.ends("run --once", &config, 0).await.unwrap();
+
+    // A consumer may delete the entries that it has read.
+    node.cli(&["DEL", stream]).await.unwrap();
+    sql(&redis, &table, "UPDATE $t SET v = 'a' WHERE k = 0").await;
+    redis.ends("run --once", &config, 0).await.unwrap();
+    assert_eq!(length().await, "1");
+
+    node.cli(&["FLUSHALL"]).await.unwrap();
+    sql(&redis, &table, "UPDATE $t SET v = 'b' WHERE k = 0").await;
+    for _ in 0..2 {
+        let output = redis.ends("run --once", &config, 1).await.unwrap();
+        contains(&output, "entries-lost");
+    }
+    assert_eq!(length().await, "0");
+    redis.ends("resnapshot --yes", &config, 0).await.unwrap();
+    for _ in 0..2 {
+        redis.ends("run --once", &config, 0).await.unwrap();
+        assert_eq!(length().await, "3");
+    }
+}
