@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 pub(crate) use templates::Templates;
 
 use crate::catalog::{CatalogError, Object, Reconciled};
-use crate::checkpoint::{Checkpoint, Component, ViewIdentity};
+use crate::checkpoint::{Checkpoint, CommandState, Component, ViewIdentity};
 use crate::evolution::SchemaPolicy;
 use crate::other_rows;
 use crate::session::SessionConfig;
@@ -217,10 +217,11 @@ pub fn accept_endpoints(
 /// Advances the checkpoint to the next epoch and marks it as held by an operator command. A running
 /// worker waits until the command releases the checkpoint.
 pub fn hold(stored: Checkpoint, command: u64, attempt: u32) -> Checkpoint {
-    let nonce = Checkpoint::nonce_of_command(true, command, attempt);
     Checkpoint {
         epoch: stored.epoch + 1,
-        nonce: stored.annotations().append_to(nonce),
+        nonce: stored
+            .nonce
+            .for_command(CommandState::Held, command, attempt),
         ..stored
     }
 }

@@ -10,6 +10,7 @@ pub(crate) mod binding;
 mod component;
 pub(crate) mod digest;
 mod endpoints;
+mod nonce;
 pub(crate) mod settings;
 pub(crate) mod target;
 
@@ -17,6 +18,8 @@ pub use crate::view_identity::ViewIdentity;
 pub(crate) use annotations::Annotations;
 pub(crate) use component::Component;
 use mz_sink_message::{Message, command};
+pub(crate) use nonce::LeaseMark;
+pub use nonce::{CommandState, Nonce};
 use serde::ser::SerializeMap as _;
 use serde::{Deserialize, Serialize};
 
@@ -29,11 +32,6 @@ use crate::types::Frontier;
 /// format that can represent it, so that older versions can resume from most checkpoints. Format 2
 /// added [`ViewIdentity::needs_snapshot`].
 pub const FORMAT: u32 = 2;
-
-/// `HELD` and `RELEASED` are the nonce prefixes of checkpoints written by an operator command. A
-/// worker's nonce starts with hexadecimal digits instead.
-const HELD: &str = "held-";
-const RELEASED: &str = "released-";
 
 /// The exclusive upper bound of epochs and generations. Larger JSON numbers are not exact.
 const COUNTER_END: u64 = 1 << 53;
@@ -55,10 +53,8 @@ pub struct Checkpoint {
     pub sink_id: String,
     /// The epoch of the worker that wrote the checkpoint.
     pub epoch: u64,
-    /// A string that makes each encoded checkpoint unique, so that a delayed write can be
-    /// recognised. It may end with a space and JSON annotations, such as digests of settings and of
-    /// accepted schema changes.
-    pub nonce: String,
+    /// The unique id of the write that stored the checkpoint, and the checkpoint's annotations.
+    pub nonce: Nonce,
     /// The snapshot generation, incremented before the first row of each snapshot is written.
     /// Before the first commit, a worker increments it when it claims its epoch.
     pub generation: u64,
@@ -195,23 +191,18 @@ impl Checkpoint {
         to_text(&Canonical(self))
     }
 
-    /// Returns the nonce for an operator command, such as `verify --repair`, that takes over from a
-    /// running worker. If `holds` is true, the worker waits for as long as this nonce is stored.
-    /// `command` must be unique to the command, and `attempt` to each of its writes.
-    pub fn nonce_of_command(holds: bool, command: u64, attempt: u32) -> String {
-        let prefix = if holds { HELD } else { RELEASED };
-        format!("{prefix}{command:016x}-{attempt}")
-    }
-
     /// Returns whether an operator command has taken over the sink and has not released it yet.
     pub fn is_held(&self) -> bool {
-        self.nonce.starts_with(HELD)
+        self.nonce.command() == Some(CommandState::Held)
     }
 
     /// Returns whether an operator command wrote this checkpoint when it finished. Any worker may
     /// continue from such a checkpoint.
     pub fn is_released(&self) -> bool {
-        self.nonce.starts_with(RELEASED)
+        matches!(
+            self.nonce.command(),
+            Some(CommandState::Released | CommandState::Repaired)
+        )
     }
 
     /// Returns the id that identifies the history of `view` in the encoded checkpoint `text`. This
@@ -226,24 +217,26 @@ impl Checkpoint {
         Some(view.shard.unwrap_or(view.id))
     }
 
-    /// Returns the annotations in the nonce. Falling back to the default is safe, because
-    /// [`Self::parse`] refuses a checkpoint with corrupt annotations.
-    pub fn annotations(&self) -> Annotations {
-        Annotations::parse(&self.nonce).unwrap_or_default()
+    /// Returns the annotations in the nonce. They are empty if they are corrupt, which is safe
+    /// because [`Self::parse`] refuses such a checkpoint.
+    pub fn annotations(&self) -> &Annotations {
+        self.nonce.annotations()
     }
 
+    /// Returns the annotations of an encoded checkpoint. They are empty if `text` is corrupt.
     pub(crate) fn annotations_in(text: &str) -> Annotations {
-        serde_json::from_str(text).map_or_else(
-            |_| Annotations::default(),
-            |checkpoint: Self| checkpoint.annotations(),
-        )
+        match serde_json::from_str::<Self>(text) {
+            Ok(checkpoint) => checkpoint.nonce.into_annotations(),
+            Err(_) => Annotations::default(),
+        }
     }
 
+    /// Edits the annotations. Any that this version does not know are dropped, because the edit
+    /// could make them untrue.
     pub fn annotate(&mut self, change: impl FnOnce(&mut Annotations)) {
-        let mut annotations = self.annotations();
+        let mut annotations = self.annotations().clone();
         change(&mut annotations);
-        let nonce = self.nonce.split(' ').next().unwrap_or_default();
-        self.nonce = annotations.append_to(nonce.to_owned());
+        self.nonce = self.nonce.with_annotations(annotations);
     }
 
     /// Checks that `now` is the Materialize environment that the checkpoint records. Checkpoints of
@@ -252,7 +245,7 @@ impl Checkpoint {
     /// # Errors
     /// Returns an error if both environments are known and differ.
     pub fn check_environment(&self, now: Option<&str>) -> Result<(), CatalogError> {
-        match (self.annotations().environment, now) {
+        match (self.annotations().environment.as_deref(), now) {
             (Some(then), Some(now)) if then != now => Err(CatalogError::OtherEnvironment {
                 then: then
                     .chars()
@@ -316,7 +309,7 @@ impl Checkpoint {
         }
         // Ignoring corrupt annotations would disable the checks of the environment and the
         // settings.
-        if Annotations::parse(&checkpoint.nonce).is_err() {
+        if checkpoint.nonce.has_corrupt_annotations() {
             return invalid("the annotations in its nonce are corrupt");
         }
         if checkpoint.views.is_empty() {
@@ -404,7 +397,7 @@ mod tests {
                 format: 1,
                 sink_id: "s".into(),
                 epoch,
-                nonce,
+                nonce: nonce.into(),
                 generation,
                 frontier,
                 component: "sha256:0".into(),
@@ -432,7 +425,8 @@ mod tests {
         fn the_text_is_canonical_json(mut written in any_checkpoint(), format in 1..=FORMAT) {
             written.format = format;
             written.views[0].needs_snapshot = format == 2;
-            written.nonce.extend('\0'..='\u{a0}');
+            let escaped = String::from_iter('\0'..='\u{a0}');
+            written.nonce = format!("{}{escaped}", written.nonce).into();
             let canonical = serde_json_canonicalizer::to_string(&written).unwrap();
             prop_assert_eq!(written.encode().unwrap(), canonical);
         }

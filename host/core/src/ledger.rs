@@ -197,6 +197,6 @@ impl GapCause {
 impl Gap {
     /// Returns the most recent gap that a checkpoint records.
     pub fn last(checkpoint: &Checkpoint) -> Option<Self> {
-        checkpoint.annotations().gap
+        checkpoint.annotations().gap.clone()
     }
 }

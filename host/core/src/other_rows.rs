@@ -180,7 +180,7 @@ pub fn allow_replace(
 
 /// Returns whether a checkpoint records [`OtherRows::Keep`].
 pub fn is_shared(checkpoint: &Checkpoint) -> bool {
-    let target = checkpoint.annotations().target;
+    let target = checkpoint.annotations().target.as_ref();
     target.is_some_and(|target| target.other_rows == Some(OtherRows::Keep))
 }
 
@@ -203,10 +203,11 @@ pub(crate) fn explain_change(
     stored: &Checkpoint,
     policy: &SchemaPolicy,
 ) -> CatalogError {
-    let claimed = stored.annotations().target.map(|target| target.settings);
+    let target = stored.annotations().target.as_ref();
+    let claimed = target.map(|target| target.settings.as_str());
     match error {
         CatalogError::SettingsChanged { .. } | CatalogError::SettingsChangedInViews { .. }
-            if policy.has_unknown_writers() && claimed.as_deref() != policy.leased_target() =>
+            if policy.has_unknown_writers() && claimed != policy.leased_target() =>
         {
             CatalogError::TargetMayDiffer(error.into())
         }

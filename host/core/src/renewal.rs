@@ -1,17 +1,11 @@
-//! The marks that a lease holder appends to the first word of its checkpoint's nonce.
+//! Renews, extends and releases a lease, by adding a mark to the nonce of the holder's checkpoint.
 //!
-//! To other writers, including older versions of the host, a marked checkpoint is just another one.
+//! To other writers, a marked checkpoint is just another one.
 //! Every write has a new nonce, so a later checkpoint never inherits a mark.
 
 use std::time::Duration;
 
-use crate::checkpoint::Checkpoint;
-
-/// Marks the lease as released.
-const CLOSED: &str = "-closed";
-
-/// Precedes the seconds by which a renewal extends the lease.
-const EXTENDED: &str = "-x";
+use crate::checkpoint::{Checkpoint, LeaseMark};
 
 /// The longest extension of a lease.
 pub const MAX_EXTENSION: Duration = Duration::from_secs(60);
@@ -44,8 +38,8 @@ impl StoredText {
 
     /// Makes the commit of `next` extend the lease, so that the following write needs no renewal for that.
     pub fn extend(&mut self, next: &str, extension: Duration) {
-        let mark = format!("{EXTENDED}{}", extension.as_secs());
-        let stored = parse(next).and_then(|checkpoint| marked(checkpoint, &mark));
+        let mark = LeaseMark::Extended(extension);
+        let stored = parse(next).and_then(|checkpoint| marked(checkpoint, mark));
         self.extended = stored.map(|stored| Renewed {
             committed: next.into(),
             stored,
@@ -89,12 +83,13 @@ impl StoredText {
             return Some(pending);
         }
         self.renewals += 1;
-        let checkpoint = parse(committed).filter(|checkpoint| checkpoint.epoch == epoch)?;
-        let mut mark = format!("-r{}", self.renewals);
+        let mut checkpoint = parse(committed).filter(|checkpoint| checkpoint.epoch == epoch)?;
+        let nonce = &mut checkpoint.nonce;
+        nonce.mark_lease(LeaseMark::Renewed(self.renewals));
         if !extension.is_zero() {
-            mark += &format!("{EXTENDED}{}", extension.as_secs());
+            nonce.mark_lease(LeaseMark::Extended(extension));
         }
-        let renewal = marked(checkpoint, &mark)?;
+        let renewal = checkpoint.encode().ok()?;
         let renewed = self.renewed.get_or_insert_with(|| Renewed {
             committed: committed.into(),
             stored: committed.into(),
@@ -107,29 +102,29 @@ impl StoredText {
 /// Returns the checkpoint `text` with its lease marked as released. Returns `None` if a command still
 /// holds the sink, because a waiting worker would take the change for a sign of life.
 pub fn closed(text: &str) -> Option<String> {
-    marked(parse(text).filter(|found| !found.is_held())?, CLOSED)
+    let checkpoint = parse(text)?;
+    if checkpoint.is_held() {
+        return None;
+    }
+    marked(checkpoint, LeaseMark::Closed)
 }
 
 /// Whether the checkpoint `text` has a released lease.
 pub fn is_closed(text: &str) -> bool {
-    parse(text).is_some_and(|checkpoint| {
-        let first = checkpoint.nonce.split(' ').next();
-        first.is_some_and(|word| word.ends_with(CLOSED))
-    })
+    parse(text).is_some_and(|checkpoint| checkpoint.nonce.is_lease_closed())
 }
 
 /// Returns by how much the checkpoint `text` extends its lease.
 pub fn extension_of(text: Option<&str>) -> Duration {
-    let seconds = text.and_then(parse).and_then(|found| {
-        let (_, seconds) = found.nonce.split(' ').next()?.rsplit_once(EXTENDED)?;
-        seconds.parse().ok()
-    });
-    Duration::from_secs(seconds.unwrap_or(0)).min(MAX_EXTENSION)
+    match text.and_then(parse) {
+        Some(checkpoint) => checkpoint.nonce.lease_extension().min(MAX_EXTENSION),
+        None => Duration::ZERO,
+    }
 }
 
 /// Identifies the writer of the checkpoint `text`, by its epoch and the random start of its nonces.
 pub fn holder_of(text: &str) -> Option<String> {
-    parse(text).map(|found| format!("{} {:.16}", found.epoch, found.nonce))
+    parse(text).map(|found| format!("{} {}", found.epoch, found.nonce.writer()))
 }
 
 /// Returns the epoch of the checkpoint `text`.
@@ -147,8 +142,7 @@ fn parse(text: &str) -> Option<Checkpoint> {
     serde_json::from_str(text).ok()
 }
 
-fn marked(mut checkpoint: Checkpoint, mark: &str) -> Option<String> {
-    let nonce = &mut checkpoint.nonce;
-    nonce.insert_str(nonce.find(' ').unwrap_or(nonce.len()), mark);
+fn marked(mut checkpoint: Checkpoint, mark: LeaseMark) -> Option<String> {
+    checkpoint.nonce.mark_lease(mark);
     checkpoint.encode().ok()
 }

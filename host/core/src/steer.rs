@@ -6,7 +6,9 @@ use mz_sink_message::{Message, command};
 
 use crate::catalog::{CatalogError, check_identity};
 use crate::checkpoint::target::OtherRows;
-use crate::checkpoint::{Annotations, Checkpoint, CheckpointError, ViewIdentity};
+use crate::checkpoint::{
+    Annotations, Checkpoint, CheckpointError, CommandState, Nonce, ViewIdentity,
+};
 use crate::types::{Envelope, Frontier, Guarantee};
 
 /// Why an operator's command cannot produce a checkpoint. Never contains row values.
@@ -93,10 +95,12 @@ impl Operator {
     /// Advances the checkpoint to the next epoch and marks it as released by an operator command. A
     /// running worker continues from a released checkpoint.
     pub fn reclaim(self, checkpoint: Checkpoint) -> Checkpoint {
-        let nonce = Checkpoint::nonce_of_command(false, self.command, 1);
+        let nonce = checkpoint
+            .nonce
+            .for_command(CommandState::Released, self.command, 1);
         Checkpoint {
             epoch: checkpoint.epoch + 1,
-            nonce: checkpoint.annotations().append_to(nonce),
+            nonce,
             ..checkpoint
         }
     }
@@ -144,7 +148,7 @@ pub fn accept_changes(
     views: &[String],
     operator: Operator,
 ) -> Result<Checkpoint, SteerError> {
-    let mut annotations = found.annotations();
+    let mut annotations = found.annotations().clone();
     let mut next = found.clone();
     next.views.clear();
     let mut differs = found.views.len() != configured.len();
@@ -160,7 +164,7 @@ pub fn accept_changes(
         next.views.push(view);
     }
     annotations.record_removed(Some(found), configured);
-    next.nonce = annotations.append_to(String::new());
+    next.nonce = next.nonce.with_annotations(annotations);
     if differs && found.frontier.is_none() {
         return Ok(operator.reclaim(next));
     }
@@ -275,7 +279,7 @@ pub fn import_into(
     // Drop the imported checkpoint's ledger annotation, because the ledger matches the target's
     // stored checkpoint instead. The stored checkpoint's resync annotations are kept below, because
     // a resync that has begun must be completed.
-    let mut annotations = given.annotations();
+    let mut annotations = given.annotations().clone();
     annotations.ledger = None;
     annotations.record_removed(found.as_ref(), views);
     let of_target = stored.map(Checkpoint::annotations_in).unwrap_or_default();
@@ -290,7 +294,7 @@ pub fn import_into(
     annotations.resync.extend(of_target.resync);
     annotations.snapshots.extend(of_target.snapshots);
     annotations.replayed.extend(of_target.replayed);
-    given.nonce = annotations.append_to(String::new());
+    given.nonce = given.nonce.with_annotations(annotations);
     Ok(operator.reclaim(Checkpoint {
         epoch: epoch.max(given.epoch),
         generation: generation.max(given.generation),
@@ -340,7 +344,7 @@ pub fn reset(
         format: 1,
         sink_id: sink_id.into(),
         epoch,
-        nonce: annotations.append_to(String::new()),
+        nonce: Nonce::default().with_annotations(annotations),
         generation,
         frontier,
         component: component.into(),
@@ -419,7 +423,10 @@ mod tests {
             import(Some(&stored), &given, "s", &views, false, OPERATOR).unwrap(),
             reset(Some(&stored), "s", "sha256:0", views.clone(), OPERATOR),
         ] {
-            assert_eq!(Vec::from_iter(next.annotations().removed), ["b", "earlier"]);
+            assert_eq!(
+                Vec::from_iter(&next.annotations().removed),
+                ["b", "earlier"]
+            );
         }
     }
 

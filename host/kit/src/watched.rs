@@ -55,8 +55,7 @@ pub(crate) fn shown(stored: Option<&str>, sink_id: &str) -> String {
     };
     match Checkpoint::parse(text, sink_id) {
         Ok(found) => {
-            let nonce = found.nonce.split(' ').next().unwrap_or_default();
-            let nonce = nonce.rsplit('-').next().unwrap_or_default();
+            let nonce = found.nonce.id().rsplit('-').next().unwrap_or_default();
             let frontier = found.frontier.map_or("the start".into(), |f| f.to_string());
             format!("checkpoint {}.{nonce} at {frontier}", found.epoch)
         }

@@ -101,8 +101,8 @@ impl CountedReplay {
             .filter(|form| form.left_out().is_empty());
         let reads_target = of_target.is_some();
         let form = of_target.map_or_else(|| Form::new(view, Envelope::Diff, "[]"), Ok)?;
-        let snapshot_at = found.annotations().snapshots.remove(&view.name);
-        let replayed = found.annotations().replayed.remove(&view.name);
+        let snapshot_at = found.annotations().snapshots.get(&view.name).copied();
+        let replayed = found.annotations().replayed.get(&view.name).copied();
         let mut scratch = Chunk::new(index, view.columns.iter().map(|c| &c.ty));
         let mut counts = HashMap::<_, Counts>::new();
         let mut stays = BTreeMap::new();

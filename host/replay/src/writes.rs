@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use mz_sink_core::batch::BatchInfo;
-use mz_sink_core::checkpoint::Checkpoint;
+use mz_sink_core::checkpoint::{Checkpoint, CommandState};
 use mz_sink_core::chunk::Chunk;
 use mz_sink_core::types::Frontier;
 
@@ -46,20 +46,18 @@ impl Writes {
             component: component.into(),
             ..found.clone()
         };
-        let text = |holds: bool, attempt: u32| {
+        let text = |state: CommandState, attempt: u32| {
             let next = Checkpoint {
-                nonce: found
-                    .annotations()
-                    .append_to(Checkpoint::nonce_of_command(holds, command, attempt)),
+                nonce: found.nonce.for_command(state, command, attempt),
                 ..claimed.clone()
             };
             next.encode()
         };
         Ok(Self {
             stored: stored.into(),
-            claim: text(true, 1)?,
-            next: text(false, 2)?,
-            release: text(false, 3)?,
+            claim: text(CommandState::Held, 1)?,
+            next: text(CommandState::Released, 2)?,
+            release: text(CommandState::Released, 3)?,
             frontier,
             claimed,
             command,
@@ -69,23 +67,25 @@ impl Writes {
     /// Returns the checkpoint [`Self::next`], extended with the timestamp ranges that a later
     /// replay must not write again.
     pub fn next_for(&self, replayed: &[Replayed]) -> Result<String, ReplayError> {
-        let mut annotations = self.claimed.annotations();
-        for (view, range) in replayed
-            .iter()
-            .filter_map(|result| result.unrepeatable.clone())
-        {
-            let known = annotations.replayed.entry(view).or_insert(range);
-            *known = (known.0.min(range.0), known.1.max(range.1));
-        }
-        let mut nonce = Checkpoint::nonce_of_command(false, self.command, 2);
+        let mut next = self.claimed.clone();
+        next.annotate(|annotations| {
+            let ranges = replayed
+                .iter()
+                .filter_map(|result| result.unrepeatable.clone());
+            for (view, range) in ranges {
+                let known = annotations.replayed.entry(view).or_insert(range);
+                *known = (known.0.min(range.0), known.1.max(range.1));
+            }
+        });
         // Only a repair follows a comparison, so only a repair restores a target that has lost rows.
-        if replayed.iter().any(Replayed::is_repair) && replayed.iter().all(Replayed::is_complete) {
-            nonce += "-repair";
-        }
-        let next = Checkpoint {
-            nonce: annotations.append_to(nonce),
-            ..self.claimed.clone()
+        let is_complete_repair =
+            replayed.iter().any(Replayed::is_repair) && replayed.iter().all(Replayed::is_complete);
+        let state = if is_complete_repair {
+            CommandState::Repaired
+        } else {
+            CommandState::Released
         };
+        next.nonce = next.nonce.for_command(state, self.command, 2);
         Ok(next.encode()?)
     }
 
@@ -93,11 +93,10 @@ impl Writes {
     /// `write` is the number of that write. The checkpoint keeps a running worker waiting.
     pub fn held(&self, write: usize) -> Result<String, ReplayError> {
         let mut held = self.claimed.clone();
-        held.nonce = held.annotations().append_to(Checkpoint::nonce_of_command(
-            true,
-            self.command,
-            u32::try_from(write).unwrap_or(u32::MAX).saturating_add(4),
-        ));
+        let attempt = u32::try_from(write).unwrap_or(u32::MAX).saturating_add(4);
+        held.nonce = held
+            .nonce
+            .for_command(CommandState::Held, self.command, attempt);
         Ok(held.encode()?)
     }
 

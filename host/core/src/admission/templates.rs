@@ -83,7 +83,7 @@ impl Templates {
         view: &ViewIdentity,
     ) -> Result<(), CatalogError> {
         let is_requested = view.needs_snapshot && stored.is_released();
-        let recorded = stored.annotations().templates;
+        let recorded = &stored.annotations().templates;
         if stored.frontier.is_none() || is_requested {
             return Ok(());
         }
@@ -111,6 +111,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::checkpoint::Nonce;
     use crate::steer::{self, Operator};
     use crate::types::Envelope;
 
@@ -139,7 +140,7 @@ mod tests {
         let views = vec![view];
         templates(namespace).record(&mut annotations, &views, advances);
         Checkpoint {
-            nonce: annotations.append_to("0-1".into()),
+            nonce: Nonce::of_worker("0", 1, annotations),
             views,
             ..steer::reset(None, "s", "d", Vec::new(), OPERATOR)
         }

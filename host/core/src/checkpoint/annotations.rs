@@ -1,9 +1,8 @@
 //! Annotations: the checkpoint's record of its owner, environment, component, settings, accepted
 //! changes, ledger and gaps.
 //!
-//! Annotations are stored as JSON at the end of the nonce, after a space. Older releases refuse
-//! unknown checkpoint fields but ignore that part of the nonce, so they can still resume from an
-//! annotated checkpoint.
+//! Annotations are stored in the [nonce](super::Nonce), because every release refuses a checkpoint
+//! with an unknown field, but ignores an unknown annotation.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -132,19 +131,6 @@ fn fingerprint(view: &ViewIdentity) -> String {
 }
 
 impl Annotations {
-    pub(crate) fn parse(nonce: &str) -> serde_json::Result<Self> {
-        let parts = nonce.split_once(' ');
-        parts.map_or(Ok(Self::default()), |(_, json)| serde_json::from_str(json))
-    }
-
-    pub fn append_to(&self, nonce: String) -> String {
-        if *self == Self::default() {
-            nonce
-        } else {
-            format!("{nonce} {}", json!(self))
-        }
-    }
-
     /// Returns the annotations for a worker's next checkpoint, which lists `views`.
     pub(crate) fn next(&self, settings: &StoredSettings, views: &[ViewIdentity]) -> Self {
         let mut next = self.clone();
@@ -195,7 +181,7 @@ impl Annotations {
     pub(crate) fn record_removed(&mut self, earlier: Option<&Checkpoint>, views: &[ViewIdentity]) {
         let Some(earlier) = earlier else { return };
         let listed = earlier.views.iter().map(|view| view.name.clone());
-        let names = listed.chain(earlier.annotations().removed);
+        let names = listed.chain(earlier.annotations().removed.iter().cloned());
         let names = names.chain(std::mem::take(&mut self.removed));
         let is_gone = |name: &String| views.iter().all(|view| view.name != *name);
         self.removed = names.filter(is_gone).take(100).collect();

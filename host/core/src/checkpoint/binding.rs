@@ -128,27 +128,21 @@ impl Claim {
             let recorded = annotations.binding.unwrap_or_default();
             annotations.routing = routing;
             annotations.owner = Some(self.owner);
-            annotations.binding = Some(Binding {
-                receiver: recorded
-                    .receiver
-                    .filter(|_| keeps_rows)
-                    .or(self.binding.receiver),
-                query: if keeps_rows {
-                    recorded.query.or(self.binding.query)
-                } else {
-                    self.binding.query
-                },
-                // Keep the recorded release even if it is `None`, because a missing release can
-                // make the next worker take a snapshot.
-                release: recorded.release,
-                ..self.binding
-            });
+            let mut binding = self.binding;
+            if keeps_rows {
+                binding.receiver = recorded.receiver.or(binding.receiver);
+                binding.query = recorded.query.or(binding.query);
+            }
+            // Keep the recorded release even if it is `None`, because a missing release can make
+            // the next worker take a snapshot.
+            binding.release = recorded.release;
+            annotations.binding = Some(binding);
         });
     }
 
     /// Returns the recorded routing, with the current settings of the views that await a snapshot.
     fn routing_of_snapshots(&self, checkpoint: &Checkpoint) -> Option<Routing> {
-        let mut recorded = checkpoint.annotations().routing?;
+        let mut recorded = checkpoint.annotations().routing.clone()?;
         let current = self.routing.as_ref()?;
         for view in checkpoint.views.iter().filter(|view| view.needs_snapshot) {
             match current.views.get(&view.name) {
@@ -191,7 +185,7 @@ impl Claimed {
         let Ok(checkpoint) = serde_json::from_str::<Checkpoint>(text) else {
             return Self::default();
         };
-        let annotations = checkpoint.annotations();
+        let annotations = checkpoint.nonce.into_annotations();
         Self {
             owner: annotations.owner,
             environment: annotations.environment,

@@ -3,7 +3,7 @@ use serde_json::{Value, json};
 use super::*;
 use crate::admission::{Lookup, admit, admit_command};
 use crate::catalog::column_type;
-use crate::checkpoint::Annotations;
+use crate::checkpoint::{Annotations, Nonce};
 use crate::session::SessionError;
 use crate::steer::{self, Operator};
 use crate::types::{Column, Envelope};
@@ -50,10 +50,9 @@ fn object(columns: &str) -> (Object, View, ViewIdentity) {
 
 fn stored(policy: &SchemaPolicy) -> Checkpoint {
     let views = vec![object(OLD).2];
+    let annotations = Annotations::default().next(&policy.settings, &views);
     Checkpoint {
-        nonce: Annotations::default()
-            .next(&policy.settings, &views)
-            .append_to("w-1".into()),
+        nonce: Nonce::of_worker("w", 1, annotations),
         views,
         ..steer::reset(None, "s", "d", Vec::new(), OPERATOR)
     }

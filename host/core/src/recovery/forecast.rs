@@ -3,7 +3,7 @@
 use super::decision::{Cause, LedgerState, Recovery, Timing, decide};
 use super::spec::{Keyword, SinkSpec};
 use crate::catalog::{CatalogError, Change, Reconciled, ResolvedObject};
-use crate::checkpoint::{Checkpoint, ViewIdentity};
+use crate::checkpoint::{Checkpoint, Nonce, ViewIdentity};
 use crate::ledger::Layout;
 use crate::release::resume_as_of;
 use crate::session::config::SessionConfig;
@@ -140,7 +140,7 @@ impl<'a> Forecast<'a> {
             format: 0,
             sink_id: self.config.sink_id.clone(),
             epoch: 0,
-            nonce: String::new(),
+            nonce: Nonce::default(),
             generation: 0,
             frontier: Some(readable.saturating_add(1)),
             component: String::new(),

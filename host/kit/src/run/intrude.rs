@@ -94,7 +94,7 @@ impl<T: Target> Run<'_, T> {
         let found = found.map_err(|error| Problem::Checkpoint(error.to_string()))?;
         for (attempt, Forged { about, rule, text }) in forged(&found).into_iter().enumerate() {
             let next = Checkpoint {
-                nonce: format!("{}{attempt}", found.nonce),
+                nonce: format!("{}{attempt}", found.nonce).into(),
                 ..found.clone()
             };
             let rows = Box::new(NoRows(BatchInfo::nothing(&next)));
@@ -149,7 +149,7 @@ fn forged(stored: &Checkpoint) -> Vec<Forged> {
             about: "an `expected` that differs only in its nonce",
             rule: &COMPARE_ALL,
             text: text(Checkpoint {
-                nonce: stored.nonce.chars().rev().collect(),
+                nonce: String::from_iter(stored.nonce.as_str().chars().rev()).into(),
                 ..stored.clone()
             }),
         },

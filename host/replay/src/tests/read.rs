@@ -33,7 +33,7 @@ fn committed<T>(
             epoch: 1,
             generation: 1,
             frontier: Some(frontier),
-            nonce: String::new(),
+            nonce: Default::default(),
             component: String::new(),
             views: Vec::new(),
         },

@@ -55,8 +55,8 @@ impl ModelStore {
 /// Whether `text` only renews or releases the lease of an earlier checkpoint.
 fn is_marked(text: &str) -> bool {
     serde_json::from_str(text).is_ok_and(|found: Checkpoint| {
-        let first_word = found.nonce.split(' ').next().unwrap_or_default();
-        first_word.contains("-r") || first_word.ends_with("-closed")
+        let id = found.nonce.id();
+        id.contains("-r") || id.ends_with("-closed")
     })
 }
 

@@ -48,7 +48,7 @@ impl Target {
         let rewinds = stored.epoch > self.epoch
             && world.shards.iter().any(|shard| shard.constant)
             && (stored.views.iter().all(|view| view.needs_snapshot)
-                || stored.nonce.contains("\"resync\":["));
+                || stored.nonce.as_str().contains("\"resync\":["));
         if stored.frontier < self.frontier && !rewinds {
             return Err(format!(
                 "the frontier went back from {:?} to {:?}",

@@ -1,4 +1,5 @@
 //! Runs the vectors natively and as WebAssembly.
 
 mod native;
+mod releases;
 mod wasm;

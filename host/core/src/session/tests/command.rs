@@ -1,10 +1,16 @@
 //! Tests in which an operator's CLI command claims the sink from a worker and later releases it.
 
 use super::*;
+use crate::checkpoint::{CommandState, Nonce};
 
 fn command_checkpoint(holds: bool, epoch: u64) -> Option<String> {
+    let state = if holds {
+        CommandState::Held
+    } else {
+        CommandState::Released
+    };
     text(&Checkpoint {
-        nonce: Checkpoint::nonce_of_command(holds, 1, 1),
+        nonce: Nonce::default().for_command(state, 1, 1),
         ..checkpoint(epoch, Some(100))
     })
 }
@@ -68,7 +74,7 @@ fn a_command_that_was_interrupted_keeps_the_sink_for_a_minute() {
 #[test]
 fn a_snapshot_that_was_asked_for_is_taken_and_not_forgotten_in_a_crash() {
     let mut asked = Checkpoint {
-        nonce: Checkpoint::nonce_of_command(false, 1, 1),
+        nonce: Nonce::default().for_command(CommandState::Released, 1, 1),
         ..checkpoint(3, Some(100))
     };
     asked.views[0].needs_snapshot = true;
@@ -98,8 +104,7 @@ fn the_lookup_is_kept_only_if_the_checkpoint_and_the_environment_are_unchanged()
 
         claim.views[0].needs_snapshot = needs_snapshot;
         claim.epoch += 1;
-        let released = Checkpoint::nonce_of_command(false, 1, 2);
-        claim.nonce = claim.annotations().append_to(released);
+        claim.nonce = claim.nonce.for_command(CommandState::Released, 1, 2);
         let repaired = claim.encode().unwrap();
         script.on(Event::Written(Err(SinkError::Conflict(Some(
             repaired.clone(),

@@ -62,7 +62,7 @@ fn a_rewind_after_the_request_does_not_connect_again() {
     script.rows(&[put(110, 1), progress(120)]);
     script.on(Event::Shutdown);
     let earlier = Checkpoint {
-        nonce: script.next_checkpoint().nonce + "0",
+        nonce: format!("{}0", script.next_checkpoint().nonce).into(),
         frontier: Some(115),
         ..script.next_checkpoint()
     };

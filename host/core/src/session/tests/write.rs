@@ -13,7 +13,7 @@ fn writing() -> Script {
 /// Returns the checkpoint text of another attempt by the script's worker, modified by `change`.
 fn own_checkpoint(script: &Script, change: impl FnOnce(&mut Checkpoint)) -> Option<String> {
     let mut checkpoint = script.next_checkpoint();
-    checkpoint.nonce += "0";
+    checkpoint.nonce = format!("{}0", checkpoint.nonce).into();
     change(&mut checkpoint);
     text(&checkpoint)
 }

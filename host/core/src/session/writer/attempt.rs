@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::{InFlight, Outcome, Purpose, Reload, State, Writer};
 use crate::batch::BatchInfo;
-use crate::checkpoint::{Checkpoint, FORMAT, ViewIdentity};
+use crate::checkpoint::{Checkpoint, FORMAT, Nonce, ViewIdentity};
 use crate::cut::Taken;
 use crate::ledger::Mode;
 use crate::other_rows;
@@ -75,7 +75,7 @@ impl Writer {
         );
         self.generation = found.as_ref().map_or(inherited, |found| found.generation);
         let annotations = found.as_ref().map(Checkpoint::annotations);
-        self.annotations = annotations.unwrap_or_default();
+        self.annotations = annotations.cloned().unwrap_or_default();
         let is_leased = self.spec.settings.schema.leased_target().is_some();
         let earlier = if self.spec.sends_events() || is_leased {
             found.as_ref()
@@ -204,7 +204,7 @@ impl Writer {
                 format: FORMAT,
                 sink_id: self.config.sink_id.clone(),
                 epoch: self.epoch,
-                nonce: String::new(),
+                nonce: Nonce::default(),
                 generation: self.generation,
                 frontier,
                 component: self.config.component_digest.clone(),
@@ -261,9 +261,9 @@ impl Writer {
         annotations
             .snapshots
             .extend(self.counted_snapshots(&in_flight));
-        in_flight.next.nonce = annotations.append_to(format!("{}-{}", self.worker, self.attempt));
+        in_flight.next.nonce = Nonce::of_worker(&self.worker, self.attempt, annotations);
         if planted::is(Planted::NoNonce) {
-            in_flight.next.nonce.clear();
+            in_flight.next.nonce = Nonce::default();
         }
         in_flight.next_text = in_flight.next.encode()?;
         // Keeping only the last change per key is valid only under the upsert envelope.

@@ -173,7 +173,7 @@ impl Writer {
             return Ok(());
         }
         let found = found.ok_or(SessionError::CheckpointLost)?;
-        if found.nonce.starts_with(&self.worker) || found.is_held() || found.is_released() {
+        if found.nonce.writer() == self.worker || found.is_held() || found.is_released() {
             return Ok(());
         }
         Err(SessionError::Fenced {
@@ -199,7 +199,7 @@ impl Writer {
             Err(error) => return Comparison::Stop(error.into()),
         };
         let ours = found.epoch == self.epoch
-            && (found.nonce.starts_with(&self.worker) || planted::is(Planted::EpochOfAnother));
+            && (found.nonce.writer() == self.worker || planted::is(Planted::EpochOfAnother));
         let went_back = SessionError::CheckpointWentBack {
             found: found.epoch,
             epoch: self.epoch,

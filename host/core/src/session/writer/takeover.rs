@@ -83,7 +83,9 @@ impl Writer {
         };
         self.expected = stored.map(str::to_owned);
         self.committed = Some(frontier);
-        self.ledger.stored_tag = found.annotations().ledger;
+        self.ledger
+            .stored_tag
+            .clone_from(&found.annotations().ledger);
         in_flight.tag.clone_from(&self.ledger.stored_tag);
         in_flight.info = self.empty_batch(frontier, frontier);
         in_flight.next.frontier = Some(frontier);
@@ -97,7 +99,7 @@ impl Checkpoint {
     /// so that a writer that was admitted for one is also admitted for the other.
     pub fn follows(&self, read: &Self) -> bool {
         let untagged = |checkpoint: &Self| {
-            let mut annotations = checkpoint.annotations();
+            let mut annotations = checkpoint.annotations().clone();
             annotations.ledger = None;
             annotations
         };

@@ -197,8 +197,8 @@ impl Deployment {
         let checkpoint = &mut self.service().checkpoint;
         let mut found = Checkpoint::parse(checkpoint.as_ref().unwrap(), "s").unwrap();
         let member = r#""has_put_all_keys":true,"#;
-        assert!(found.nonce.contains(member), "{}", found.nonce);
-        found.nonce = found.nonce.replace(member, "");
+        assert!(found.nonce.as_str().contains(member), "{}", found.nonce);
+        found.nonce = found.nonce.as_str().replace(member, "").into();
         *checkpoint = found.encode().ok();
     }
 
@@ -212,8 +212,9 @@ impl Deployment {
     pub fn announce_resync(&self) {
         let checkpoint = &mut self.service().checkpoint;
         let mut found = Checkpoint::parse(checkpoint.as_ref().unwrap(), "s").unwrap();
-        if !found.nonce.contains(r#""resync":["#) {
-            found.nonce = found.nonce.replacen(" {", r#" {"resync":["t"],"#, 1);
+        if !found.nonce.as_str().contains(r#""resync":["#) {
+            let nonce = found.nonce.as_str();
+            found.nonce = nonce.replacen(" {", r#" {"resync":["t"],"#, 1).into();
         }
         *checkpoint = found.encode().ok();
     }
