@@ -15,6 +15,7 @@ mod record;
 mod retry;
 mod target;
 mod view;
+mod view_rows;
 
 use std::path::PathBuf;
 use std::sync::atomic::AtomicU64;
@@ -39,7 +40,8 @@ use columns::ListedColumns;
 pub use failure::VerifyFailure;
 pub use overlap::overlapping_views;
 use parts::{Expired, Listing, Parts, Sample};
-use view::{End, Reading, ViewRows};
+use view::{ReadUntil, ViewSubscription};
+use view_rows::ViewRows;
 
 /// How often the checkpoint is polled while waiting for the worker's next commit.
 const CHECKPOINT_POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -342,10 +344,11 @@ async fn compare_view<S: Source>(
     let mut of_view = parts();
     let of_target = (parts(), columns);
     let rows = ViewRows::new(job, &form, &mut of_view);
-    let reading = Reading::begin(source, side, job, rows, frontier, is_worker_idle).await?;
+    let subscription =
+        ViewSubscription::open(source, side, job, rows, frontier, is_worker_idle).await?;
     // If the view could only be read at a time after the committed frontier, wait for a running
     // worker to commit past that time.
-    let starts_at = reading.starts_at();
+    let starts_at = subscription.snapshot_time();
     if is_worker_idle && frontier <= starts_at {
         return Err(VerifyFailure::HistoryLost(frontier));
     }
@@ -371,36 +374,38 @@ async fn compare_view<S: Source>(
         }
     }
     let (caught_up, mut has_caught_up) = watch::channel(false);
-    let is_held = reading.is_held;
-    let view_rows = reading.estimated_rows;
-    let until = watch::Sender::new(End::Unknown);
+    let side_holds_history = subscription.side_holds_history;
+    let view_rows = subscription.estimated_rows;
+    let until = watch::Sender::new(ReadUntil::Unknown);
     let targets = async {
         let of_target = target::read(sink, job, &form, view_rows, of_target).await?;
         // Find a frontier that is above every change that the worker can have written so far.
         let end = match is_exact {
             true => committed(sink, config).await?,
             false => {
-                if is_held {
+                if side_holds_history {
                     // `side` cannot query the catalog while its transaction holds history. Roll the
                     // transaction back once the view's stream has caught up or ended.
-                    until.send_replace(End::Present);
+                    until.send_replace(ReadUntil::WriteFrontier);
                     let _ = has_caught_up.wait_for(|caught_up| *caught_up).await;
                     crate::look_up::run(side, "ROLLBACK").await?;
                 }
                 let known = *until.borrow();
                 match known {
-                    End::At(end) => end,
-                    End::Unknown | End::Present => view::written(side, found).await?,
+                    ReadUntil::Frontier(end) => end,
+                    ReadUntil::Unknown | ReadUntil::WriteFrontier => {
+                        view::query_write_frontier(side, found).await?
+                    }
                 }
             }
         };
         let end = end.max(starts_at.saturating_add(1));
-        until.send_replace(End::At(end));
+        until.send_replace(ReadUntil::Frontier(end));
         Ok::<_, VerifyFailure>((of_target, end))
     };
-    let views = reading.read(found, &until, caught_up, job.progress);
+    let views = subscription.read(found, &until, caught_up, job.progress);
     let (has_duplicates, ((of_target, columns), end)) = tokio::try_join!(views, targets)?;
-    if is_held && is_exact {
+    if side_holds_history && is_exact {
         crate::look_up::run(side, "ROLLBACK").await?;
     }
     let rejected = crate::disk::blocking(|| (options.rejected)());
