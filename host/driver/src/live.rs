@@ -1,23 +1,34 @@
 //! Runs a live subscription for `tail`, which outputs a view's changes instead of writing them to a
 //! target.
+//!
+//! ```text
+//!   source task ──rows──> Live ──batches──> printer thread ──lines──> show
+//!                          │                      ^
+//!                          └──> disk task ──> spill files
+//! ```
+//!
+//! [`Live`] decides what is printed and what is spilled. This module only moves the data.
+
+mod printer;
 
 use std::io;
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mz_sink_core::live::{self, Live, LiveBatch, LiveError};
+use mz_sink_core::live::{Live, LiveBatch, LiveError};
 use mz_sink_core::session::{SessionError, SourceEvent, ViewReader};
-use mz_sink_core::types::View;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::cursor::{PresentRead, release_hold};
 use crate::disk::Disk;
 use crate::run::sleep_until;
-use crate::source::{self, RowBlock, Source, SourceResponse};
+use crate::source::{self, RowBlock, Source, SourceResponse, SourceTask};
 use crate::spill::{Spill, SpillStore};
+use printer::{Printed, Printer};
 
-/// How long a shutdown waits for the current batch to be written to the output.
+/// How long a shutdown waits for the current batch to be printed, so that no line is cut off.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(1);
 
 /// Why a live subscription has failed.
@@ -41,174 +52,225 @@ pub enum LiveFailure {
     Output(io::Error),
 }
 
-/// A batch for the output thread, with the view that describes its columns.
-type OutputBatch = (LiveBatch, Arc<View>);
-
 /// Subscribes on the connected `source`, and passes each output line to `show`. Reading continues
-/// while `show` blocks. Returns `Ok` when the stream ends, when `shutdown` becomes true, or when
-/// `show` reports a broken pipe.
-/// The snapshot is read in the slices of `planned`, if it has any.
+/// while `show` blocks. The snapshot is read in the slices of `planned`, if it has any.
+///
+/// Returns `Ok` when the stream ends, when `shutdown` becomes true, or when `show` reports a broken
+/// pipe.
 ///
 /// # Errors
 /// Returns an error if the subscription, spilling to disk or `show` fails.
 pub async fn tail<S: Source>(
     source: S,
     planned: Option<PresentRead<S>>,
-    mut live: Live,
+    live: Live,
     spill: Arc<dyn SpillStore>,
     show: impl FnMut(&[u8]) -> io::Result<()> + Send + 'static,
     mut shutdown: watch::Receiver<bool>,
 ) -> Result<(), LiveFailure> {
-    let sliced = planned.filter(|read| read.hold.is_some());
-    let (scan, mut hold) = sliced.map_or((live.scan(), None), |read| (read.scan, read.hold));
-    let mut reader = ViewReader::new(scan);
-    let spill = Spill::new(spill);
-    let mut disk = Disk::spawn();
-    let max_waiting = live.memory_bytes();
-    let (to_show, mut shown) = spawn_output(spill.clone(), show);
-    let mut sources = [source::spawn(source, "tail".to_owned())];
-    let mut turn = 0;
-    let start = Instant::now();
-    let mut showing = None;
-    let mut names = Vec::new();
+    let mut tail = Tail::start(source, planned, live, Spill::new(spill), show);
     loop {
-        release_hold(&mut hold, &reader).await;
-        if hold.is_none() {
-            reader.stop_dividing();
-        }
-        if reader.is_due() {
-            reader.open_piece(start.elapsed());
-        }
-        let has_ended = reader.has_ended();
-        if !has_ended && let Some(command) = reader.poll_command() {
-            sources[0].send(command, Vec::new());
-        }
-        for (id, chunk) in live.spill()? {
-            let spill = spill.clone();
-            let bytes = chunk.byte_len();
-            spill.add(id, chunk);
-            disk.send(bytes, move || spill.write(id));
-        }
-        if showing.is_none()
-            && let Some(batch) = live.take(start.elapsed())
-            && let Some(view) = live.view()
-        {
-            showing = Some(batch.clone());
-            // If the output thread has ended, `shown.recv()` below reports it.
-            let _ = to_show.send((batch, view));
-        }
-        if has_ended && showing.is_none() {
+        tail.advance_subscription().await;
+        tail.spill_excess()?;
+        tail.print_next_batch();
+        if tail.reader.has_ended() && !tail.printer.is_busy() {
             return Ok(());
         }
-        let has_room = disk.waiting() <= max_waiting;
-        let idle_until = if showing.is_none() {
-            live.idle_until()
-        } else {
-            None
+        let event = tail.next_event(&mut shutdown).await;
+        if tail.handle(event).await?.is_break() {
+            return Ok(());
+        }
+    }
+}
+
+/// The state of a running [`tail`].
+struct Tail<S: Source> {
+    source: SourceTask<S::Block>,
+    printer: Printer,
+    disk: Disk<io::Result<()>>,
+    spill: Spill,
+    reader: ViewReader,
+    /// The connection that keeps a sliced snapshot's timestamp readable, while that is needed.
+    hold: Option<S>,
+    live: Live,
+    /// The column names of the latest rows. A later slice has the columns that were added meanwhile.
+    column_names: Vec<String>,
+    /// The times that `reader` and `live` get are relative to this instant.
+    started: Instant,
+}
+
+/// An event that the loop of [`tail`] waits for. `None` means that the sending task has stopped.
+enum Event<B> {
+    Shutdown,
+    Printed(Printed),
+    DiskDone(Option<io::Result<()>>),
+    Source(Option<SourceResponse<B>>),
+    /// It is time to print a frontier that has advanced without changes.
+    IdleTimeout,
+}
+
+impl<S: Source> Tail<S> {
+    fn start(
+        source: S,
+        planned: Option<PresentRead<S>>,
+        live: Live,
+        spill: Spill,
+        show: impl FnMut(&[u8]) -> io::Result<()> + Send + 'static,
+    ) -> Self {
+        // Only a plan with slices has a hold. Any other subscription is read in one piece.
+        let (scan, hold) = match planned {
+            Some(sliced) if sliced.hold.is_some() => (sliced.scan, sliced.hold),
+            _ => (live.scan(), None),
         };
-        let idle_until = idle_until.map(|at| start + at);
+        Self {
+            reader: ViewReader::new(scan),
+            disk: Disk::spawn(),
+            printer: Printer::spawn(spill.clone(), show),
+            source: source::spawn(source, "tail".to_owned()),
+            spill,
+            hold,
+            live,
+            column_names: Vec::new(),
+            started: Instant::now(),
+        }
+    }
+
+    /// Opens the next piece of the subscription if that is due, and sends the reader's next command.
+    async fn advance_subscription(&mut self) {
+        release_hold(&mut self.hold, &self.reader).await;
+        if self.hold.is_none() {
+            self.reader.stop_dividing();
+        }
+        if self.reader.is_due() {
+            self.reader.open_piece(self.started.elapsed());
+        }
+        if !self.reader.has_ended()
+            && let Some(command) = self.reader.poll_command()
+        {
+            self.source.send(command, Vec::new());
+        }
+    }
+
+    /// Sends the changes that exceed the memory limit to the disk task.
+    fn spill_excess(&mut self) -> Result<(), LiveFailure> {
+        for (id, chunk) in self.live.spill()? {
+            let bytes = chunk.byte_len();
+            self.spill.add(id, chunk);
+            let spill = self.spill.clone();
+            self.disk.send(bytes, move || spill.write(id));
+        }
+        Ok(())
+    }
+
+    /// Starts printing a batch, if one is ready and the previous one has been printed.
+    fn print_next_batch(&mut self) {
+        if !self.printer.is_busy()
+            && let Some(batch) = self.live.take(self.started.elapsed())
+            && let Some(view) = self.live.view()
+        {
+            self.printer.print(batch, view);
+        }
+    }
+
+    async fn next_event(&mut self, shutdown: &mut watch::Receiver<bool>) -> Event<S::Block> {
         let is_shut_down = async { shutdown.wait_for(|is_set| *is_set).await.is_ok() };
+        let is_subscribed = !self.reader.has_ended();
+        // A slow disk applies backpressure to the source, because unwritten chunks are in memory.
+        let has_room = self.disk.waiting() <= self.live.memory_bytes();
+        let idle_deadline = self.idle_deadline();
+        let sources = std::slice::from_mut(&mut self.source);
+        let mut turn = 0;
         tokio::select! {
             biased;
-            true = is_shut_down => {
-                // Give the output thread a moment to finish, so that no line is cut off.
-                if showing.is_some() {
-                    let _ = tokio::time::timeout(SHUTDOWN_GRACE, shown.recv()).await;
-                }
-                return Ok(());
+            true = is_shut_down => Event::Shutdown,
+            printed = self.printer.finished() => Event::Printed(printed),
+            result = self.disk.done() => Event::DiskDone(result),
+            report = source::next_report(sources, &mut turn, |_| has_room), if is_subscribed => {
+                Event::Source(report.map(|(_, response)| response))
             }
-            result = shown.recv() => match (result, showing.take()) {
-                (Some(Ok(())), Some(batch)) => {
-                    let (spill, ids) = (spill.clone(), live.shown(&batch));
-                    spill.discard(&ids);
-                    disk.send(0, move || {
-                        spill.forget(&ids);
-                        Ok(())
-                    });
-                }
-                (Some(Err(error)), _) if error.kind() == io::ErrorKind::BrokenPipe => return Ok(()),
-                (Some(Err(error)), _) => return Err(LiveFailure::Output(error)),
-                (result, _) => {
-                    let text = format!("the output task stopped: {result:?}");
-                    return Err(LiveFailure::Output(io::Error::other(text)));
-                }
-            },
-            done = disk.done() => {
-                let lost = || Err(io::Error::other("the disk task stopped"));
-                done.unwrap_or_else(lost).map_err(LiveFailure::Spill)?;
-            }
-            report = source::next_report(&mut sources, &mut turn, |_| has_room), if !has_ended => {
-                let event = match report.map(|(_, response)| response) {
-                    Some(SourceResponse::Rows(block)) => {
-                        // A later slice has the columns that were added meanwhile.
-                        if block.rows().next().is_some() && names != block.names() {
-                            names = block.names().to_vec();
-                        }
-                        for row in reader.filter(block.rows()) {
-                            live.handle_row(block.names(), &row)?;
-                        }
-                        continue;
-                    }
-                    Some(SourceResponse::Fetched(result)) => SourceEvent::Fetched(result),
-                    Some(SourceResponse::Ran(result)) => SourceEvent::Ran(result),
-                    _ => {
-                        let text = io::Error::other("the source task stopped");
-                        return Err(LiveFailure::Output(text));
-                    }
-                };
-                let progress = reader.handle(start.elapsed(), event);
-                if let Some(row) = progress.map_err(LiveFailure::Server)? {
-                    live.handle_row(&names, &row)?;
-                }
-                if reader.has_ended() {
-                    live.finish()?;
-                }
-            }
-            () = sleep_until(idle_until) => {}
+            () = sleep_until(idle_deadline) => Event::IdleTimeout,
         }
     }
-}
 
-type OutputResults = mpsc::UnboundedReceiver<io::Result<()>>;
+    fn idle_deadline(&self) -> Option<Instant> {
+        if self.printer.is_busy() {
+            return None;
+        }
+        Some(self.started + self.live.idle_until()?)
+    }
 
-/// Starts the thread that writes the output, because writing may block on a slow reader. The thread
-/// ends when the returned sender is dropped.
-fn spawn_output(
-    spill: Spill,
-    mut show: impl FnMut(&[u8]) -> io::Result<()> + Send + 'static,
-) -> (std::sync::mpsc::Sender<OutputBatch>, OutputResults) {
-    let (to_show, batches) = std::sync::mpsc::channel::<OutputBatch>();
-    let (result_sender, results) = mpsc::unbounded_channel();
-    std::thread::spawn(move || {
-        for (batch, view) in batches {
-            let shown = lines(&batch, &view, &spill, &mut show);
-            if result_sender.send(shown).is_err() {
-                break;
+    /// Handles an event. Returns `Break` if the subscription must end without an error.
+    async fn handle(&mut self, event: Event<S::Block>) -> Result<ControlFlow<()>, LiveFailure> {
+        match event {
+            Event::Shutdown => {
+                if self.printer.is_busy() {
+                    let _ = tokio::time::timeout(SHUTDOWN_GRACE, self.printer.finished()).await;
+                }
+                return Ok(ControlFlow::Break(()));
+            }
+            Event::Printed(Printed::Batch(batch)) => self.delete_spilled(&batch),
+            Event::Printed(Printed::BrokenPipe) => return Ok(ControlFlow::Break(())),
+            Event::Printed(Printed::Failed(error)) => return Err(LiveFailure::Output(error)),
+            Event::DiskDone(Some(result)) => result.map_err(LiveFailure::Spill)?,
+            Event::DiskDone(None) => {
+                let error = io::Error::other("the disk task stopped");
+                return Err(LiveFailure::Spill(error));
+            }
+            Event::Source(response) => self.handle_response(response)?,
+            Event::IdleTimeout => {}
+        }
+        Ok(ControlFlow::Continue(()))
+    }
+
+    /// Records that `batch` has been printed, and deletes its segments from the disk.
+    fn delete_spilled(&mut self, batch: &LiveBatch) {
+        let ids = self.live.shown(batch);
+        self.spill.discard(&ids);
+        let spill = self.spill.clone();
+        self.disk.send(0, move || {
+            spill.forget(&ids);
+            Ok(())
+        });
+    }
+
+    fn handle_response(
+        &mut self,
+        response: Option<SourceResponse<S::Block>>,
+    ) -> Result<(), LiveFailure> {
+        match response {
+            Some(SourceResponse::Rows(block)) => self.handle_rows(&block),
+            Some(SourceResponse::Fetched(result)) => {
+                self.handle_result(SourceEvent::Fetched(result))
+            }
+            Some(SourceResponse::Ran(result)) => self.handle_result(SourceEvent::Ran(result)),
+            // The source was already connected, so it has no reason to report a connection.
+            Some(SourceResponse::Connected(..)) | None => {
+                let error = io::Error::other("the source task stopped");
+                Err(LiveFailure::Output(error))
             }
         }
-    });
-    (to_show, results)
-}
+    }
 
-/// Outputs one line per segment of `batch`, or a single line if the batch has no rows.
-fn lines(
-    batch: &LiveBatch,
-    view: &View,
-    spill: &Spill,
-    show: &mut impl FnMut(&[u8]) -> io::Result<()>,
-) -> io::Result<()> {
-    if batch.segments.is_empty() {
-        return show(&live::line(batch, view, None, true));
+    fn handle_rows(&mut self, block: &S::Block) -> Result<(), LiveFailure> {
+        let has_rows = block.rows().next().is_some();
+        if has_rows && self.column_names != block.names() {
+            self.column_names = block.names().to_vec();
+        }
+        for row in self.reader.filter(block.rows()) {
+            self.live.handle_row(block.names(), &row)?;
+        }
+        Ok(())
     }
-    let mut first = 0;
-    let last = batch.segments.len() - 1;
-    for (at, segment) in batch.segments.iter().enumerate() {
-        let chunk = match &segment.chunk {
-            Some(chunk) => chunk.clone(),
-            None => spill.read(segment.id)?,
-        };
-        show(&live::line(batch, view, Some((&chunk, first)), at == last))?;
-        first += chunk.rows() as u64;
+
+    /// Handles the result of a statement. The end of a piece may yield a progress row.
+    fn handle_result(&mut self, result: SourceEvent) -> Result<(), LiveFailure> {
+        let progress = self.reader.handle(self.started.elapsed(), result);
+        if let Some(row) = progress.map_err(LiveFailure::Server)? {
+            self.live.handle_row(&self.column_names, &row)?;
+        }
+        if self.reader.has_ended() {
+            self.live.finish()?;
+        }
+        Ok(())
     }
-    Ok(())
 }
