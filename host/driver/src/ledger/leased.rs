@@ -175,7 +175,7 @@ impl Ledger {
                         };
                         let stays_in_doubt = !is_own && earlier.may_be_present() && !ends_doubt;
                         let state = outcome.state(sent.state, is_rejected, is_own);
-                        if let Some(state) = state.filter(|_| !stays_in_doubt) {
+                        if !stays_in_doubt && let Some(state) = state {
                             settled.push(key, Version::new(sent.time, state));
                         }
                     }

@@ -44,7 +44,7 @@ impl Ledger {
     ) -> Pin<Box<dyn Future<Output = Result<Pending, Error>> + Send + 'a>> {
         Box::pin(async move {
             let (views, continues) = self.interrupted_load(write, plan);
-            let is_cleared = |view: &u32| !self.spares(write, *view);
+            let is_cleared = |view: &u32| !self.deletes_only_own_keys(write, *view);
             let mut rewrites_load = self.marks_pieces() && views.iter().any(is_cleared);
             if continues && !views.is_empty() {
                 tracing::info!(sink_id = %self.sink_id, "continuing an interrupted snapshot after its delivered rows");
@@ -210,7 +210,7 @@ impl Ledger {
                 && self.deletes_in_snapshots()
                 && !write.info.snapshot_of.is_empty());
         let keeps_removed = self.deletes_in_snapshots();
-        let keeps_keys = self.keeps_keys(write);
+        let keeps_keys = self.needs_recorded_keys(write);
         let is_resync = |view: &u32| plan.resync_of.contains(view);
         let continues_load =
             rewrites_load || (plan.load.is_some() && write.info.snapshot_of.iter().all(is_resync));
@@ -292,12 +292,12 @@ impl Ledger {
         let convertible = stored
             .clone()
             .filter(|table| table.layout.identifies_rows_of(view));
-        let is_merged = self.spares(write, index) && comparable.is_some();
+        let is_merged = self.deletes_only_own_keys(write, index) && comparable.is_some();
         // Recording a snapshot as the sink pulls it would lose the keys of a shared table in a crash
         // just after the commit.
         let has_shared_table = self.mode == DeliveryMode::Transactional
             && self.envelope == Envelope::Upsert
-            && (self.is_for_shared_tables || self.keeps_keys(write));
+            && (self.is_for_shared_tables || self.needs_recorded_keys(write));
         let deletes_in_snapshots = is_merged
             || has_shared_table
             || pending.rewrites_load
