@@ -9,9 +9,10 @@ use mz_sink_guest::{Batch, Chunk};
 use crate::binary;
 use crate::cell::Cells;
 use crate::changes::Changes;
+use crate::pull::CHUNK_BYTES;
 use crate::rejected::reject;
 use crate::room::Room;
-use crate::staging::{PIECE, Staging};
+use crate::staging::Staging;
 use crate::table::Table;
 use crate::work::{Stop, Work};
 
@@ -95,7 +96,7 @@ impl<'t> BulkWriter<'t> {
                     self.encoder.write(&mut cells, change, &mut buffer);
                 }
                 stream.write(&buffer)?;
-                next = batch.next(PIECE)?;
+                next = batch.next(CHUNK_BYTES)?;
             }
             stream.write(&binary::END)?;
             let puts = stream.finish()?;

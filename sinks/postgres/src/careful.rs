@@ -25,9 +25,10 @@ use crate::culprit::{self, RowKey};
 use crate::deferred::Deferred;
 use crate::deletes::{Blocked, Deletes};
 use crate::key_set::KeySet;
+use crate::pull::CHUNK_BYTES;
 use crate::rejected::{reject, with_stale_note};
 use crate::room::Room;
-use crate::staging::{self, PIECE};
+use crate::snapshot;
 use crate::table::Table;
 use crate::work::{Stop, Work};
 use crate::{refusal, validate};
@@ -162,7 +163,7 @@ impl<T: Transaction, B: Batch> Attempt<'_, T, B> {
                 let message =
                     with_stale_note(table, format!("refused by {}", refusal::reason(&refusal)));
                 self.batch.rewind();
-                while let Some(chunk) = self.batch.next(PIECE)? {
+                while let Some(chunk) = self.batch.next(CHUNK_BYTES)? {
                     if chunk.view() != view || self.empty.contains(&view) {
                         continue;
                     }
@@ -188,7 +189,7 @@ impl<T: Transaction, B: Batch> Attempt<'_, T, B> {
         let mut snapshots = BTreeMap::new();
         for view in info.snapshot_of.iter().map(|view| *view as usize) {
             let table = &self.tables[view];
-            if staging::is_empty(&mut self.work, table, is_first)? {
+            if snapshot::is_empty(&mut self.work, table, is_first)? {
                 self.empty.insert(view);
             } else if !self.batch.is_resync(view) {
                 // In a resync, the host names the rows to delete.
@@ -196,7 +197,7 @@ impl<T: Transaction, B: Batch> Attempt<'_, T, B> {
             }
         }
         self.batch.rewind();
-        while let Some(chunk) = self.batch.next(PIECE)? {
+        while let Some(chunk) = self.batch.next(CHUNK_BYTES)? {
             let view = chunk.view();
             let table = &self.tables[chunk.view()];
             self.work.changed.insert(view, false);
@@ -241,7 +242,7 @@ impl<T: Transaction, B: Batch> Attempt<'_, T, B> {
         }
         let mut has_room = false;
         self.batch.rewind();
-        while let Some(chunk) = self.batch.next(PIECE)? {
+        while let Some(chunk) = self.batch.next(CHUNK_BYTES)? {
             let table = &self.tables[chunk.view()];
             if !table.makes_room_on_demand || !self.makes_room(chunk.view()) {
                 continue;
@@ -303,7 +304,7 @@ impl<T: Transaction, B: Batch> Attempt<'_, T, B> {
         let mut postponed = BTreeSet::new();
         self.work.send()?;
         self.batch.rewind();
-        while let Some(chunk) = self.batch.next(PIECE)? {
+        while let Some(chunk) = self.batch.next(CHUNK_BYTES)? {
             let table = &self.tables[chunk.view()];
             let mut changes = self.changes(&chunk)?;
             if let Some(only) = only {

@@ -136,16 +136,17 @@ impl Relation {
 #[derive(Debug, Clone, Deserialize)]
 pub(crate) struct Trigger {
     pub name: String,
-    /// Whether it runs before the row is written, so that it can change or skip the row.
+    /// Whether the trigger runs before the row is written, so that it can change or skip the row.
     pub is_before: bool,
     pub is_before_insert: bool,
-    /// Whether its source suggests that it moves inserts to another table: an `INSERT` leads to `RETURN NULL`.
+    /// Whether the trigger seems to move inserts to another table: in its source, an `INSERT` leads to
+    /// `RETURN NULL`.
     pub moves_rows: bool,
-    /// The language of its function.
+    /// The language of the trigger's function.
     pub language: String,
-    /// The body of its function, or the symbol of a compiled one.
+    /// The body of the trigger's function, or the symbol of a compiled one.
     pub source: String,
-    /// Its arguments, each followed by `\000`.
+    /// The arguments that the trigger passes to its function, each terminated by `\000`.
     pub arguments: String,
 }
 

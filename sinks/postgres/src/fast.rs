@@ -9,8 +9,10 @@ use mz_sink_guest::{Batch, Chunk, Error};
 
 use crate::bulk::BulkWriter;
 use crate::deletes::{Blocked, Deletes};
+use crate::pull::{Unwritten, pull};
 use crate::rejected::reject;
-use crate::staging::{self, PIECE, Staging, Sweep};
+use crate::snapshot::{self, Sweep};
+use crate::staging::Staging;
 use crate::table::Table;
 use crate::validate;
 use crate::work::{Stop, Work};
@@ -40,12 +42,12 @@ pub(crate) fn write<T: Transaction, B: Batch>(
         }
     }
     let mut next = pull(batch)?;
-    while let Some((chunk, from)) = next {
+    while let Some(Unwritten { chunk, start }) = next {
         let view = chunk.view();
         let table = &tables[view];
         work.changed.entry(view).or_default();
         if let Some((_, staged, sweep)) = altered.get_mut(&view) {
-            if from > 0 {
+            if start > 0 {
                 let message = "the snapshot of a changed view has several timestamps";
                 return Err(Error::permanent("malformed-batch", message).into());
             }
@@ -58,10 +60,10 @@ pub(crate) fn write<T: Transaction, B: Batch>(
         }
         if is_bulk && let Some(writer) = BulkWriter::new(table, &chunk) {
             let following = writer.write(work, batch, chunk)?;
-            next = following.map(|chunk| (chunk, 0));
+            next = following.map(Unwritten::all);
             continue;
         }
-        let changes = validate::changes(work, table, &chunk, from..chunk.len(), false)?;
+        let changes = validate::changes(work, table, &chunk, start..chunk.len(), false)?;
         if !changes.refused.is_empty() {
             // A dead letter cannot be taken back if the table turns out to be altered.
             work.send()?;
@@ -82,16 +84,12 @@ pub(crate) fn write<T: Transaction, B: Batch>(
         work.alter_after_rows(ddl)?;
     }
     for (view, (_, staged, sweep)) in altered {
-        sweep.run(work, &mut deletes, view, Some(&staged))?;
-        staged.write_different(work)?;
+        sweep.run(work, &mut deletes, view, Some(&staged.name))?;
+        staged.merge(work)?;
     }
     let blocked = deletes.run(work)?;
     blocked.reject(batch, tables)?;
     Ok(blocked)
-}
-
-fn pull<B: Batch>(batch: &mut B) -> Result<Option<(Chunk, usize)>, Stop> {
-    Ok(batch.next(PIECE)?.map(|chunk| (chunk, 0)))
 }
 
 /// Replaces the rows of a table by the snapshot that begins with `first`.
@@ -102,10 +100,10 @@ fn replace<'t, T: Transaction, B: Batch>(
     tables: &'t [Table],
     view: usize,
     first: Option<Chunk>,
-) -> Result<Option<(Chunk, usize)>, Stop> {
+) -> Result<Option<Unwritten>, Stop> {
     let table = &tables[view];
     let is_first = batch.info().committed.is_none();
-    let is_empty = staging::is_empty(work, table, is_first)?;
+    let is_empty = snapshot::is_empty(work, table, is_first)?;
     let is_rewritten = table.is_counted && table.soft_delete.is_none();
     if !is_empty && (first.is_none() || is_rewritten) {
         Sweep::new(batch, table, view).run(work, deletes, view, None)?;
@@ -115,12 +113,12 @@ fn replace<'t, T: Transaction, B: Batch>(
     };
     if is_empty || is_rewritten {
         let into = format!("{} ({})", table.sql, table.names(0..table.columns.len()));
-        return staging::copy(work, batch, table, &into, first, &mut Sweep::Nothing);
+        return snapshot::copy(work, batch, table, &into, first, &mut Sweep::Nothing);
     }
     let staged = Staging::create(work, table, view)?;
     let mut sweep = Sweep::new(batch, table, view);
     let next = staged.load(work, batch, first, &mut sweep)?;
-    sweep.run(work, deletes, view, Some(&staged))?;
-    staged.write_different(work)?;
+    sweep.run(work, deletes, view, Some(&staged.name))?;
+    staged.merge(work)?;
     Ok(next)
 }

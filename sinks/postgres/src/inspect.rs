@@ -12,7 +12,7 @@ use crate::config::OnExisting;
 use crate::finding::{self, Finding, Severity};
 use crate::sink::{TableSink, new_tables};
 use crate::table::Table;
-use crate::{fit, foreign_keys, former, mark, prepare, removed_columns, staging};
+use crate::{fit, foreign_keys, former, mark, prepare, removed_columns, snapshot};
 
 /// The relation between a table and the stored checkpoint.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -260,7 +260,7 @@ impl<H: Postgres + Log> TableSink<H> {
             && table.on_existing == OnExisting::Refuse
             && self.has_rows(table)?
         {
-            findings.extend(Finding::of::<()>(Err(staging::not_empty(table)))?);
+            findings.extend(Finding::of::<()>(Err(snapshot::not_empty_error(table)))?);
         }
         if matches!(found.kind, 'r' | 'p') {
             findings.extend(self.warnings(table, found)?);

@@ -15,7 +15,7 @@ use crate::lookup::{RESTORE, by_key};
 use crate::sink::TableSink;
 use crate::table::Table;
 use crate::work::{Stop, Work};
-use crate::{json, staging};
+use crate::{json, snapshot};
 
 /// The files of each table that has rows, by the name of the table.
 pub(crate) type Occupancy = BTreeMap<String, Files>;
@@ -26,7 +26,7 @@ pub(crate) const COLUMNS: [&str; 2] = ["tables_with_rows jsonb", "recorded_at ti
 /// The entry among a table's files that records a removed partition, until the next snapshot.
 const REMOVED_PARTITION: &str = "";
 
-/// What the record shows about the rows of a table.
+/// The rows that a table has lost since the last commit, according to its recorded [`Occupancy`].
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum Loss {
     #[default]
@@ -103,7 +103,7 @@ impl<H: Postgres + Log> TableSink<H> {
         // One statement sees the record and the rows of the same commit.
         let query = self.checkpoint.statement(format!(
             "SELECT json_build_array(NOT ({}), {stored})::text FROM {} WHERE sink_id = $1 AND frontier IS NOT NULL",
-            staging::has_rows(table),
+            snapshot::has_rows_sql(table),
             self.checkpoint.table
         ));
         let (is_empty, stored): (bool, Option<Occupancy>) = json::parse(&self.run(query)?)?;

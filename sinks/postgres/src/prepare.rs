@@ -9,7 +9,7 @@ use crate::conversion::{self, Conversion};
 use crate::finding::{self, Finding, Severity};
 use crate::sink::{TableSink, new_tables, of_repeatable};
 use crate::table::{self, Table};
-use crate::{fit, foreign_keys, json, mark, names, refusal, staging};
+use crate::{fit, foreign_keys, json, mark, names, refusal, snapshot};
 
 /// Two workers that start at the same time may both create a table. Then the server refuses one of
 /// them with one of these codes.
@@ -201,7 +201,7 @@ impl<H: Postgres + Log> TableSink<H> {
     }
 
     pub(crate) fn has_rows(&self, table: &Table) -> Result<bool> {
-        self.holds(Statement::new(staging::has_rows(table)))
+        self.holds(Statement::new(snapshot::has_rows_sql(table)))
     }
 
     /// Whether a column of a table has any value that is not NULL.
@@ -270,12 +270,12 @@ impl<H: Postgres + Log> TableSink<H> {
             // them.
             let asked = format!(
                 "{} AND ({}) IS NOT DISTINCT FROM $2::text",
-                staging::has_rows(table),
+                snapshot::has_rows_sql(table),
                 self.checkpoint.read().sql
             );
             let asked = self.checkpoint.statement(asked).param(stored);
             if self.run(asked)?.rows == [[Value::Bool(true)]] {
-                return Err(staging::not_empty(table));
+                return Err(snapshot::not_empty_error(table));
             }
         }
         Ok(())

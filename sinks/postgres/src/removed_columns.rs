@@ -10,8 +10,8 @@ use crate::catalog::Relation;
 use crate::config::{OnRemovedColumn, Settings};
 use crate::finding::Finding;
 use crate::names::quoted;
+use crate::pull::CHUNK_BYTES;
 use crate::sink::TableSink;
-use crate::staging::PIECE;
 use crate::table::Table;
 use crate::work::{Stop, Work};
 use crate::{former, mark, refusal, validate};
@@ -142,7 +142,7 @@ fn clear<T: Transaction>(
     }
     // The table also has rows of the application, so only the keys of the view are cleared.
     batch.rewind();
-    while let Some(chunk) = batch.next(PIECE)? {
+    while let Some(chunk) = batch.next(CHUNK_BYTES)? {
         if chunk.view() == view {
             let changes = validate::changes(work, table, &chunk, 0..chunk.len(), true)?;
             let rows = [changes.puts, changes.stale].concat();

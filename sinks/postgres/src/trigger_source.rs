@@ -7,7 +7,7 @@ use crate::catalog::Trigger;
 /// The words after which a statement of PL/pgSQL begins.
 const STATEMENT_STARTS: [&str; 5] = [";", "begin", "then", "else", "loop"];
 
-/// What follows the target of an assignment, or its first part.
+/// The tokens that can follow `NEW.column` in an assignment to that column, or to an element or field of it.
 const AFTER_TARGET: [&str; 4] = [":", "=", "[", "."];
 
 /// The results of a trigger that are not a row of its own making.

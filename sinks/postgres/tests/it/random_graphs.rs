@@ -192,9 +192,12 @@ impl Case<'_> {
         let refer = |at| format!("INSERT INTO app{at} SELECT id FROM t{at} EXCEPT TABLE app{at};");
         self.world.run(&(0..count).map(refer).collect::<String>());
         let before = self.stored("t");
-        let snapshots: Vec<u32> = (0..count as u32)
-            .filter(|_| !is_repair && self.below(3) == 0)
-            .collect();
+        let mut snapshots = Vec::new();
+        for table in 0..count as u32 {
+            if !is_repair && self.below(3) == 0 {
+                snapshots.push(table);
+            }
+        }
         let mut batch = BTreeMap::new();
         for key @ (table, id) in before.keys().chain(self.views.keys()) {
             match (self.views.get(key), snapshots.contains(&(*table as u32))) {
