@@ -1,4 +1,4 @@
-//! What a sink declares about the ways in which its target itself changes rows.
+//! A sink's declaration of the triggers, cascades and partitions through which its target changes rows.
 
 use serde::Deserialize;
 
