@@ -6,6 +6,7 @@ use mz_sink_core::owner::{Hex, Origin};
 use mz_sink_core::types::View;
 
 use super::*;
+use crate::state::address::same_database;
 use crate::state::facts::{Configured, NamedDeadLetters};
 use crate::state::named::Partition;
 use crate::state::routing::Routes;
