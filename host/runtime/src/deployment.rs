@@ -54,7 +54,7 @@ pub struct Deployment {
     /// Catalog objects that are already resolved. Sources created from this deployment use them
     /// instead of querying the catalog.
     pub(crate) known_objects: Vec<ResolvedObject>,
-    /// What the sinks of this deployment have reported about their target.
+    /// The reports by this deployment's sinks that their target may differ from its views.
     pub(crate) suspicions: Arc<Suspicions>,
     state: OnceLock<State>,
     failures: OnceLock<Arc<FailureFile>>,

@@ -94,7 +94,7 @@ pub struct RemovalDelay {
 
 /// The latest version of a sink's files.
 struct Edit {
-    /// Its fingerprint, or `None` while the files are changing, invalid or disabled.
+    /// The fingerprint of the files, or `None` while they are changing, invalid or disabled.
     written: Option<u64>,
     /// The names of the views in the last version that was applied.
     applied_views: BTreeSet<String>,

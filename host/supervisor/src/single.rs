@@ -26,8 +26,7 @@ pub fn single_record(config: &Config) -> Arc<Record> {
 }
 
 /// Runs one sink until its stream ends or `shutdown` becomes true. Operators can pause and restart
-/// it; `on_start` is called before each of its workers runs.
-/// Its status is kept in `record`.
+/// the sink, whose status is kept in `record`. `on_start` is called before each worker runs.
 ///
 /// # Errors
 /// Returns the first failure of a worker, which is not restarted.

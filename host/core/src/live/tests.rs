@@ -210,7 +210,9 @@ proptest! {
         steps in prop::collection::vec((0u64..3, 0i64..5, any::<bool>()), 1..60)
     ) {
         let mut rows = vec![progress(10)];
-        let (mut time, mut closed, mut expected) = (10, 10, 0);
+        let mut time = 10;
+        let mut closed = 10;
+        let mut expected = 0;
         for (later, key, _) in &steps {
             time += later;
             rows.push(change(time, *key, "v"));

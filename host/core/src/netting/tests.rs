@@ -103,7 +103,9 @@ proptest! {
         rows_per_segment in 1..20usize,
         memory in 0..2000usize,
     ) {
-        let (decoder, mut all, mut model) = (decoder(), empty(), BTreeMap::new());
+        let decoder = decoder();
+        let mut all = empty();
+        let mut model = BTreeMap::new();
         for (keys, time) in times.iter().zip(1..) {
             for key in keys {
                 model.insert(*key, all.rows());

@@ -70,7 +70,8 @@ proptest! {
     #[test]
     fn any_string_survives_nesting(text in r#"NULL|[a=>{}()\[, "\\é\n]{0,6}"#) {
         let value = json!({ &text: [{ "a": text, "b": [[text, null]], "c": { "d": text } }, null] });
-        let (ty, mut out) = (Type::parse(NESTED), Vec::new());
+        let ty = Type::parse(NESTED);
+        let mut out = Vec::new();
         let text = to_text(&ty, &value.to_string(), |_, json| unquote(json).into()).unwrap();
         ty.write_json(&text, &mut out);
         prop_assert_eq!(serde_json::from_slice::<Json>(&out).unwrap(), value);

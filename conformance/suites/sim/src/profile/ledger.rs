@@ -36,6 +36,17 @@ impl Fault {
         Self::ALL.split_at(Self::ALL.len() - TAMPERING.len()).0;
 }
 
+/// Chooses each of the `candidates` with a probability of `per_mille` in a thousand.
+fn random_subset(candidates: &[Fault], per_mille: u64, dice: &mut Dice) -> Faults {
+    let mut faults = Faults::default();
+    for &fault in candidates {
+        if dice.chance(per_mille) {
+            faults = faults.with(fault);
+        }
+    }
+    faults
+}
+
 impl Profile {
     /// The faults from which each step picks one.
     pub(crate) fn possible_faults(&self) -> &'static [Fault] {
@@ -129,11 +140,8 @@ impl Profile {
         run.deadly = dice.pick(&[2, 10]);
         run.history = 10_000;
         run.on_failure = OnFailure::Stall;
-        let optional = [Fault::Kill, Fault::Pause];
-        let faults = optional.into_iter().filter(|_| dice.chance(300));
-        run.faults = faults
-            .chain([Fault::Leap, Fault::Rivals])
-            .fold(Faults::default(), Faults::with);
+        let optional = random_subset(&[Fault::Kill, Fault::Pause], 300, dice);
+        run.faults = optional.with(Fault::Leap).with(Fault::Rivals);
         run
     }
 
@@ -153,8 +161,7 @@ impl Profile {
         }
         self.settings.on_view_error = OnViewError::Wait;
         if dice.chance(400) {
-            let faults = FOCUSED.into_iter().filter(|_| dice.chance(850));
-            self.faults = faults.fold(Faults::default(), Faults::with);
+            self.faults = random_subset(&FOCUSED, 850, dice);
             self.deadly = dice.pick(&[5, 20, 40]);
         } else if dice.chance(600) {
             // One kind at most: backups of both the target and the ledger can hide each other.

@@ -112,7 +112,8 @@ proptest! {
     ) {
         let mut host = HostState::detached(Limits { host_memory: 300_000, ..Limits::default() });
         let budget = host.budget().clone();
-        let (client, exchanges) = (&HttpClient::deny_all(), &mut Exchanges::new());
+        let client = &HttpClient::deny_all();
+        let exchanges = &mut Exchanges::new();
         let mut state = HttpHost { client, exchanges, host: &mut host };
         let request = wire::Request { method, body: vec![0; size], ..request(url) };
         prop_assert!(matches!(wire::Host::start(&mut state, request), Ok(Err(_))));

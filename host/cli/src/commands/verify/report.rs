@@ -110,9 +110,14 @@ pub(super) fn json(views: &[ViewReport]) -> String {
     let is_right = views.iter().all(|view| view.is_right);
     let views = views.iter().map(|view| {
         let differences = view.differences.iter().map(|difference| {
+            let key = if view.has_key {
+                difference.key.as_ref()
+            } else {
+                None
+            };
             json!({
                 "kind": difference.kind,
-                "key": difference.key.as_ref().filter(|_| view.has_key),
+                "key": key,
                 "columns": difference.columns,
             })
         });
