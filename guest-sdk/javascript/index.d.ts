@@ -208,9 +208,8 @@ export interface Batch extends Iterable<Change> {
   readonly snapshotOf: View[];
   /**
    * The views whose rows are a resync: the net difference between what was delivered and the view's
-   * current contents, after a gap in its history. Apply them as ordinary changes. Empty unless the
-   * world exports `materialize:sink/sink@0.1.2` or later. The SDK always sets it; it is optional so
-   * that test doubles may omit it.
+   * current contents, after a gap in its history. Apply them as ordinary changes. The SDK always
+   * sets it; it is optional so that test doubles may omit it.
    */
   readonly resyncOf?: View[];
   /** Returns the changes one by one. */
@@ -227,7 +226,7 @@ export interface Batch extends Iterable<Change> {
   /**
    * An opaque name for the history that a view's rows come from; undefined if there is no such view.
    * It changes when another object takes the view's name, so include it in idempotency keys of your
-   * own. The world must export `materialize:sink/sink@0.1.1` or later.
+   * own.
    */
   origin(view: View): string | undefined;
   /** Goes back to the first row. */

@@ -48,15 +48,11 @@ export async function bundle(project) {
     };
     const sink = component(author.default, extend, valueTypes);
   `;
-  const valueTypes =
-    isDerived || project.versions?.get('sink') === LATEST
-      ? `import { valueTypes } from 'materialize:sink/changes@${LATEST}';`
-      : 'const valueTypes = undefined;';
   // The globals must be set before any module of the author or of a library uses them.
   const entry = `
     import '${GLOBALS}';
     ${author}
-    ${valueTypes}
+    import { valueTypes } from 'materialize:sink/changes@${LATEST}';
     import { component } from ${sdk('component.js')};
     ${isDerived || exported.length > 0 ? withOptional : 'const sink = component(author.default, undefined, valueTypes);'}
     ${LOADED}({ ...sink, sink });

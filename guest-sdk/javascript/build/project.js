@@ -6,12 +6,12 @@ import { join } from 'node:path';
 
 import { OPTIONAL } from '../src/optional.js';
 import { Refusal } from './refusal.js';
-import { contractFolder, filesIn, guessExports } from './world.js';
+import { CONTRACT, contractFolder, filesIn, guessExports } from './world.js';
 
 /** The interfaces of the contract that a world may import, apart from the one for the rows. */
 const CAPABILITIES = ['http', 'log', 'clock', 'random', 'postgres', 'redis'];
 
-/** The versions of the contract that this SDK is for. A world may mix them. */
+/** The versions of the contract that a world may import. It may mix them. */
 const CONTRACTS = ['0.1.0', '0.1.1', '0.1.2', '0.1.3'];
 
 const SOURCES = ['src/sink.ts', 'src/sink.js'];
@@ -32,17 +32,17 @@ export async function readProject(folder) {
   return { folder, name, source: join(folder, source), ...world };
 }
 
-/** A world may rely on the SDK's copy of the contract, which was 0.1.2 in an earlier release. */
+/** A world that names 0.1.2 without a copy of that contract gets the SDK's version instead. */
 async function worldFile(folder) {
   const text = await read(folder, 'wit/world.wit');
   const files = await filesIn(join(folder, 'wit'), '.');
   if (existsSync(join(folder, 'wit', contractFolder(files, '0.1.2')))) return text;
-  return text.replace(/(materialize:sink\/[\w-]+)@0\.1\.2\b/g, `$1@${CONTRACTS.at(-1)}`);
+  return text.replace(/(materialize:sink\/[\w-]+)@0\.1\.2\b/g, `$1@${CONTRACT}`);
 }
 
 /** The code may use every capability, and the component imports those that it does use. */
 function derivedWorld(source) {
-  const versions = new Map(CAPABILITIES.map((name) => [name, CONTRACTS.at(-1)]));
+  const versions = new Map(CAPABILITIES.map((name) => [name, CONTRACT]));
   return { world: 'sink', versions, capabilities: CAPABILITIES, exported: guessExports(source), isDerived: true };
 }
 
@@ -62,6 +62,13 @@ function readWorld(text) {
     if (!CONTRACTS.includes(version)) {
       throw new Refusal(
         `wit/world.wit names version ${version} of the contract, but this SDK is for ${CONTRACTS.join(', ')}: change the version, or use the SDK for ${version}`,
+      );
+    }
+  }
+  for (const [, name, version] of code.matchAll(/\bexport\s+materialize:sink\/([\w-]+)@([\w.+-]+)/g)) {
+    if (version !== CONTRACT) {
+      throw new Refusal(
+        `wit/world.wit exports ${name}@${version}, but this SDK implements ${CONTRACT}: delete the folder wit, or change the version of every export to ${CONTRACT}`,
       );
     }
   }

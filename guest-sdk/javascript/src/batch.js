@@ -86,9 +86,8 @@ export class Batch {
     return this.#shared.layouts.filter((layout) => layout.isSnapshot).map((layout) => layout.view);
   }
   get resyncOf() {
-    // Before contract 0.1.2, the host's batch does not have the method.
     const views = this.#shared.layouts.map((layout) => layout.view);
-    return views.filter((_, index) => this.#host.isResync?.(index));
+    return views.filter((_, index) => this.#host.isResync(index));
   }
 
   *chunks({ bytes = CHUNK, bigint = false } = {}) {
@@ -117,19 +116,12 @@ export class Batch {
   }
 
   origin({ name }) {
-    if (!this.#host.origin) {
-      throw permanent(
-        'old-contract',
-        'batch.origin needs contract 0.1.1: export materialize:sink/sink@0.1.1 in wit/world.wit',
-      );
-    }
     const index = this.#shared.layouts.findIndex((layout) => layout.view.name === name);
     return index < 0 ? undefined : this.#host.origin(index);
   }
 
   acknowledge(change, count = 1) {
-    // Before contract 0.1.2, the host's batch does not have the method.
-    this.#host.acknowledge?.(BigInt(change.position), BigInt(count));
+    this.#host.acknowledge(BigInt(change.position), BigInt(count));
   }
 
   rewind() {

@@ -17,7 +17,7 @@ const NO_SETTINGS = { type: 'object', additionalProperties: false };
 /**
  * Makes the exports of `materialize:sink/sink` from a sink object or class. `extend` makes those of
  * the optional interfaces, so that other components do not contain their code. `valueTypes` is
- * the function of contract 0.1.3.
+ * the contract's function of that name.
  */
 export function component(author, extend, valueTypes) {
   const sink = typeof author === 'function' ? new author() : author;
@@ -28,11 +28,6 @@ export function component(author, extend, valueTypes) {
   }
   // The build also runs this, so a wrong description is reported by the build.
   const description = checked(sink.describe());
-  if (!valueTypes && JSON.parse(description.configSchema)?.['mz:typed-values']) {
-    throw new TypeError(
-      'typed values need contract 0.1.3: delete the folder wit, or export that version in wit/world.wit',
-    );
-  }
   let context;
 
   const call = async (name, run) => {
@@ -116,7 +111,7 @@ function contextOf({ sinkId, config, views }, valueTypes) {
     config: JSON.parse(config),
     views: views.map(({ name, columns, key }, view) => ({
       name,
-      columns: columns.map(columnOf(valueTypes?.(view))),
+      columns: columns.map(columnOf(valueTypes(view))),
       key: Array.from(key, (index) => columns[index].name),
     })),
   };

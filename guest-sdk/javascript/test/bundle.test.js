@@ -107,7 +107,7 @@ test('without a world file, the component has the interfaces that the code uses'
 });
 
 test('a world file is kept, except for the http that fetch needs', async () => {
-  const world = (imports) => `world w { ${imports} export materialize:sink/sink@0.1.0; }`;
+  const world = (imports) => `world w { ${imports} export materialize:sink/sink@0.1.3; }`;
   const old = 'import materialize:sink/http@0.1.0;';
   for (const [code, imports, expected] of [
     ['fetch()', old, 'import http@0.1.0'],
@@ -116,11 +116,12 @@ test('a world file is kept, except for the http that fetch needs', async () => {
     ['setTimeout(fetch)', old, 'import http@0.1.3'],
   ]) {
     const found = await worldOf(`export default () => ${code};`, world(imports));
-    assert.deepEqual(found, ['export sink@0.1.0', expected]);
+    assert.deepEqual(found, ['export sink@0.1.3', expected]);
   }
   const logs = `import { log } from 'mz-wasm-sink-sdk'; export default () => log.info();`;
   await assert.rejects(worldOf(logs, world('')), /add `import materialize:sink\/log@0.1.0;`/);
   await assert.rejects(worldOf(logs, world(old.replace('0.1.0', '9.9.9'))), /version 9.9.9/);
+  await assert.rejects(worldOf(logs, world('').replace('0.1.3', '0.1.1')), /sink@0.1.1.*every export to 0.1.3/);
 });
 
 test('a frame of the bundle is shown with its line in the source', async () => {

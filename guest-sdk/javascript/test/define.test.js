@@ -3,7 +3,6 @@ import { createHash } from 'node:crypto';
 import { test } from 'node:test';
 
 import { defineSink, http, permanent } from '../index.js';
-import { Batch } from '../src/batch.js';
 import { fakeHttp, maybeSent, notSent, open, put, remove } from '../testing/index.js';
 
 const items = { name: 'items', key: ['id'], columns: { id: 'int64', v: 'text' } };
@@ -212,16 +211,6 @@ test('only the events of a resynced view are marked, and their keys stay the sam
   assert.deepEqual(resync.flags, [false, true]);
   assert.ok(plain.json.every((event) => !('resync' in event)));
   assert.deepEqual(resync.json, [plain.json[0], { ...plain.json[1], resync: true }]);
-});
-
-test('before contract 0.1.2, no event is a resync', async () => {
-  const pulls = ['[{"i":0,"view":0,"ts":1,"ord":0,"op":"put","n":1,"row":{}}]'];
-  const host = { info: () => ({ snapshotOf: [] }), nextJson: () => pulls.pop() };
-  const views = [{ name: 'items', columns: [], key: [] }];
-  const flags = [];
-  const sink = defineSink({ name: 'test', send: ([event]) => void flags.push(event.resync) });
-  await sink.write(new Batch(host, { sinkId: 'test', views }));
-  assert.deepEqual(flags, [false]);
 });
 
 test('list gives read-back', async () => {

@@ -14,7 +14,7 @@ test('what a sink throws while it is loaded is told with its place in the source
     await mkdir(join(folder, 'src'));
     const source = join(folder, 'src/sink.js');
     await writeFile(source, '// A comment.\n\nexport default undefined.length;\n');
-    const { code, map } = await bundle({ folder, source, capabilities: [] });
+    const { code, map } = await bundle({ folder, source, capabilities: [], versions: new Map() });
     const line = code.split('\n').findIndex((text) => text.includes('.length;')) + 1;
     const message = `TypeError: (void 0) is undefined\n@sink.js:${line}:1\n`;
     assert.equal(
@@ -31,7 +31,7 @@ test('classes of characters are written out, because the engine does not know th
   try {
     const source = join(folder, 'sink.js');
     await writeFile(source, 'export default [/^[\\p{L}"\\\\]+$/u, /^\\P{Nd}$/iu, /\\/p{/];\n');
-    const { code } = await bundle({ folder, source, capabilities: [] });
+    const { code } = await bundle({ folder, source, capabilities: [], versions: new Map() });
     assert.doesNotMatch(code, /\\\\p\{/i);
     const [letters, noDigit, other] = runInNewContext(/sink_default = (.*);/.exec(code)[1]);
     assert.equal(String(other), '/\\/p{/');

@@ -3,7 +3,6 @@ import { test } from 'node:test';
 import { runInNewContext } from 'node:vm';
 
 import { redis } from '../index.js';
-import { Batch } from '../src/batch.js';
 import { fakeRedis, open, redisFailure } from '../testing/index.js';
 
 const { ErrorReply } = redis;
@@ -84,9 +83,4 @@ test('each view has an origin', async () => {
   };
   await (await open(sink, { views })).write([]);
   assert.deepEqual(origins, ['origin-0', 'origin-1', undefined]);
-});
-
-test('with contract 0.1.0, origin names the edit that it needs', () => {
-  const batch = new Batch({ info: () => ({}) }, { views: [] });
-  assert.throws(() => batch.origin({ name: 'a' }), { kind: 'permanent', message: /sink@0\.1\.1/ });
 });

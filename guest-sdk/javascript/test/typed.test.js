@@ -47,7 +47,7 @@ test('previous rows are nested', async () => {
   assert.deepEqual([event.before, event.changed], [{ k: 1 }, []]);
 });
 
-test('only a sink that asks for typed values declares them, and needs the contract', () => {
+test('only a sink that asks for typed values declares them', () => {
   assert.doesNotMatch(component(defineSink({ name: 'a', send() {} })).describe().configSchema, /typed/);
-  assert.throws(() => component(defineSink({ name: 'a', typedValues: true, send() {} })), /contract 0\.1\.3/);
+  assert.match(component(defineSink({ name: 'a', typedValues: true, send() {} })).describe().configSchema, /typed/);
 });

@@ -73,6 +73,8 @@ export class MemoryBatch {
     return `origin-${view}`;
   }
 
+  acknowledge() {}
+
   isResync(view) {
     return this.#resyncs[view] ?? false;
   }

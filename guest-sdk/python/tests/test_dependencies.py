@@ -11,7 +11,7 @@ from mz_sink import build
 from mz_sink.dependencies import Dependencies
 from mz_sink.world import World
 
-WORLD = "world sink { export materialize:sink/sink@0.1.0; %s }"
+WORLD = "world sink { export materialize:sink/sink@0.1.3; %s }"
 SINK = """\
 from mz_sink import KeyedSink
 class Sink(KeyedSink):
@@ -123,9 +123,9 @@ class DependenciesTest(unittest.TestCase):
             self.assertIn(says, found.explain(traceback) or "")
         self.assertIsNone(found.explain('File "/3/raw.py"\nValueError'))
 
-    def check(self, module: str, source: str, export: str, world: str = WORLD) -> str:
+    def check(self, module: str, source: str, export: str) -> str:
         manifest = f'[tool.mz-sink]\nsink = "{module}:Sink"'
-        files = {"pyproject.toml": manifest, "wit/world.wit": world % export}
+        files = {"pyproject.toml": manifest, "wit/world.wit": WORLD % export}
         self.write(module, files | {f"{module}.py": source})
         self.addCleanup(build.host.needed.update, set(build.host.needed))
         build.host.needed.clear()
@@ -134,11 +134,11 @@ class DependenciesTest(unittest.TestCase):
         return output.getvalue()
 
     def test_the_world_and_the_sink_must_agree_on_optional_exports(self) -> None:
-        export = "export materialize:sink/read-back@0.1.0;"
+        export = "export materialize:sink/read-back@0.1.3;"
         with self.assertRaisesRegex(build.Refusal, "exports read-back.*no method list"):
             self.check("unlisted", SINK, export)
-        with self.assertRaisesRegex(build.Refusal, "several versions"):
-            self.check("mixed", SINK, export.replace("0.1.0", "0.1.1"))
+        with self.assertRaisesRegex(build.Refusal, "read-back@0.1.1.*every export to 0.1.3"):
+            self.check("mixed", SINK, export.replace("0.1.3", "0.1.1"))
         self.assertIn(f"add `{export}`", self.check("unexported", f"{SINK}    list = print", ""))
         self.assertEqual(self.check("listed", f"{SINK}    list = print", export), "")
 
@@ -149,12 +149,6 @@ class DependenciesTest(unittest.TestCase):
         self.assertIsNone(project.world)
         World.derive(build.check(project), {"redis", "http"}).write(self.root / "wit")
         written = World.parse((self.root / "wit/world.wit").read_text())
-        self.assertEqual(written, World("sink", ("http", "redis"), ("read-back",), "0.1.3"))
+        self.assertEqual(written, World("sink", ("http", "redis"), ("read-back",)))
         contract = (self.root / "wit/deps/materialize-sink/sink.wit").read_text()
-        self.assertIn(f"package materialize:sink@{written.export_version};", contract)
-
-    def test_a_suggested_export_has_the_version_of_the_sink(self) -> None:
-        warning = self.check(
-            "newer", f"{SINK}    list = print", "", WORLD.replace("0.1.0", "0.1.2")
-        )
-        self.assertIn("add `export materialize:sink/read-back@0.1.2;`", warning)
+        self.assertIn("package materialize:sink@0.1.3;", contract)

@@ -30,19 +30,8 @@ class OptionalExportsTest(unittest.TestCase):
     def test_a_cursor_comes_back_with_its_type(self) -> None:
         for cursor in ("é/1", "", b"a", b"\xff\x00", b""):
             after = round_trip(cursor)
-            self.assertIsInstance(after, type(cursor))
-            self.assertEqual(repr(after), repr(cursor))
-        after = round_trip("a/1")
-        self.assertEqual([f"?{after}", "?" + after], ["?a/1"] * 2)
-        self.assertEqual(after.split("/"), ["a", "1"])
-        self.assertIn(after, {"a/1"})
-
-    def test_a_str_cursor_works_in_sinks_that_expect_bytes(self) -> None:
-        after = round_trip("a/1")
-        self.assertEqual(after.decode(), "a/1")
-        self.assertEqual([after, bytes(after), b"" + after, after + b""], [b"a/1"] * 4)
-        self.assertEqual(after.split(b"/"), [b"a", b"1"])
-        self.assertGreater(b"b", after)
+            self.assertIs(type(after), type(cursor))
+            self.assertEqual(after, cursor)
 
     def test_retirement_gets_the_committed_checkpoint(self) -> None:
         seen: list[Any] = []

@@ -1,9 +1,5 @@
-import importlib
-import sys
 import unittest
-from types import SimpleNamespace
 from typing import Any
-from unittest.mock import Mock, patch
 
 from mz_sink import Batch, Change, EventSink
 from mz_sink.testing import OpenSink, put, remove, view
@@ -45,11 +41,3 @@ class ResyncTest(unittest.TestCase):
     def test_a_snapshot_may_contain_deletes(self) -> None:
         _, events = write(snapshot_of=["items", "notes"])
         self.assertEqual([(e.op, e.resync) for e in events], [("put", False), ("delete", False)])
-
-    def test_before_contract_0_1_2_no_view_is_a_resync(self) -> None:
-        # This module exists only inside a component.
-        with patch.dict(sys.modules, componentize_py_types=SimpleNamespace(Err=Exception)):
-            imports = importlib.import_module("mz_sink.imports")
-        self.assertIs(imports.HostBatch(Mock(spec=["info"])).is_resync(0), False)
-        current = Mock(is_resync=lambda view: view == 0)
-        self.assertIs(imports.HostBatch(current).is_resync(0), True)

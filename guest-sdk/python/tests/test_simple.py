@@ -30,8 +30,8 @@ class Clearing(Recorder):
     def clear(self, view: View) -> None:
         calls.append(("clear", view.name, self.config))
 
-    def list(self, view: View, after: bytes | None, limit: int) -> Page:
-        return Page('[{"id":2}]') if after == b"next" else Page([{"id": 1}], "next")
+    def list(self, view: View, after: str | None, limit: int) -> Page:
+        return Page('[{"id":2}]') if after == "next" else Page([{"id": 1}], "next")
 
 
 class Events(EventSink):

@@ -73,8 +73,7 @@ class Batch:
     @property
     def resync_of(self) -> list[View]:
         """The views whose rows are a resync: the net difference between what was delivered and the
-        view's current contents, after a gap in its history. Apply them as ordinary changes. Empty
-        unless the world exports `materialize:sink/sink@0.1.2` or later."""
+        view's current contents, after a gap in its history. Apply them as ordinary changes."""
         return [layout.view for layout in self._layouts if layout.is_resync]
 
     def chunks(self, max_bytes: int = CHUNK) -> Iterator[list[Change]]:
@@ -97,16 +96,14 @@ class Batch:
     def origin(self, view: View) -> str | None:
         """An opaque name for the history that a view's rows come from; None if there is no such
         view. It changes when another object takes the view's name, so include it in idempotency
-        keys of your own. The world must export `materialize:sink/sink@0.1.1` or later."""
+        keys of your own."""
         names = [layout.view.name for layout in self._layouts]
         return self._host.origin(names.index(view.name)) if view.name in names else None
 
     def acknowledge(self, change: Change, count: int = 1) -> None:
         """Reports that the receiver has accepted `count` consecutive changes, from `change` on. If
         the host skips the batch after its retries, only the others become dead letters."""
-        # Test doubles that were written for an earlier release do not have the method.
-        if acknowledge := getattr(self._host, "acknowledge", None):
-            acknowledge(change.position, count)
+        self._host.acknowledge(change.position, count)
 
     def rewind(self) -> None:
         """Goes back to the first row."""

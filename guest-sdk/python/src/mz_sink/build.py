@@ -21,7 +21,7 @@ from mz_sink.dependencies import HTTP_CLIENTS, Dependencies
 from mz_sink.engine import ARCHIVE, PROJECT_CACHE, BuildError, Engine, attach, zipped
 from mz_sink.loading import SDK, LoadRecord, top_modules
 from mz_sink.runtime import MANIFEST
-from mz_sink.world import CONTRACTS, Refusal, World, import_line
+from mz_sink.world import CONTRACT, Refusal, World, import_line
 
 APP = """\
 import os
@@ -125,12 +125,6 @@ def check(project: Project, record: LoadRecord | None = None) -> Calls:
 
 
 def _check_world(world: World, calls: Calls) -> None:
-    is_old = CONTRACTS.index(world.export_version) < CONTRACTS.index("0.1.3")
-    if is_old and calls.description.config.get("mz:typed-values"):
-        raise Refusal(
-            "typed values need contract 0.1.3: delete the folder wit, or export that version in "
-            "wit/world.wit"
-        )
     for name in sorted(host.needed - set(world.capabilities)):
         raise Refusal(
             f"the sink uses {name}, which its world does not have: add `{import_line(name)}` to "
@@ -146,7 +140,7 @@ def _check_world(world: World, calls: Calls) -> None:
         if not absent and name not in world.exports:
             _warn(
                 f"the host will not use the sink's {name}: add "
-                f"`export materialize:sink/{name}@{world.export_version};` to wit/world.wit"
+                f"`export materialize:sink/{name}@{CONTRACT};` to wit/world.wit"
             )
 
 
@@ -272,7 +266,7 @@ def _engine_with_sink(project: Project, world: World, dependencies: Dependencies
         capabilities=world.capabilities,
         own_modules=[package.name for package in dependencies.own],
         loader=LOAD_NOW.format(module=project.module, name=project.sink),
-        # Projects of earlier releases have their own world, and must keep building.
+        # A project with its own world builds even if one of these imports fails.
         required_imports=[] if project.world else dependencies.required_imports,
         archive=ARCHIVE,
     )

@@ -108,8 +108,7 @@ def _context(context: contract.Context) -> Context:
     names."""
     views = []
     for position, view in enumerate(context.views):
-        # Before contract 0.1.3, the host does not have the function.
-        typed = hasattr(changes, "value_types") and changes.value_types(position)
+        typed = changes.value_types(position)
         columns = tuple(_column(*pair) for pair in zip_longest(view.columns, typed or ()))
         views.append(View(view.name, columns, tuple(columns[index].name for index in view.key)))
     return Context(context.sink_id, json.loads(context.config), tuple(views))

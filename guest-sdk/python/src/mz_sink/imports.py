@@ -42,21 +42,13 @@ class HostBatch:
         return self._pulled(lambda: self._batch.next_json(max_bytes))
 
     def origin(self, view: int) -> str | None:
-        if not hasattr(self._batch, "origin"):
-            raise Permanent(
-                "old-contract",
-                "batch.origin needs contract 0.1.1: export materialize:sink/sink@0.1.1 in "
-                "wit/world.wit",
-            )
         return self._batch.origin(view)
 
     def is_resync(self, view: int) -> bool:
-        # Before contract 0.1.2, the host's batch does not have the method.
-        return hasattr(self._batch, "is_resync") and self._batch.is_resync(view)
+        return self._batch.is_resync(view)
 
     def acknowledge(self, first_row: int, rows: int) -> None:
-        if hasattr(self._batch, "acknowledge"):
-            self._batch.acknowledge(first_row, rows)
+        self._batch.acknowledge(first_row, rows)
 
     def rewind(self) -> None:
         self._batch.rewind()

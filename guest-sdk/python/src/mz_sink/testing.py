@@ -210,6 +210,9 @@ class MemoryBatch:
     def origin(self, view: int) -> str | None:
         return f"origin-{view}"
 
+    def acknowledge(self, first_row: int, rows: int) -> None:
+        pass
+
     def is_resync(self, view: int) -> bool:
         return view in self.resync_of
 

@@ -11,7 +11,9 @@ from mz_sink import host
 from mz_sink.calls import OPTIONAL_EXPORTS, Calls
 
 CONTRACTS = ("0.1.0", "0.1.1", "0.1.2", "0.1.3")
-"""The versions of the contract that this SDK is for. A world may mix them."""
+"""The versions of the contract that a world may import. It may mix them."""
+CONTRACT = CONTRACTS[-1]
+"""The version that a world must export."""
 ADDED_IN = {"redis": "0.1.1"}
 """The first version of each interface that the oldest one does not have."""
 LATEST_WIT = Path(__file__).with_name("wit")
@@ -35,15 +37,13 @@ class World:
     capabilities: tuple[str, ...]
     exports: tuple[str, ...]
     """The optional interfaces that it exports."""
-    export_version: str
-    """The version of the contract that all its exports have."""
 
     @classmethod
     def derive(cls, calls: Calls, used: Collection[str]) -> World:
         """Imports the capabilities in `used`, and exports what the sink has methods for."""
         capabilities = tuple(name for name in host.CAPABILITIES if name in used)
         exports = tuple(name for name in OPTIONAL_EXPORTS if not calls.missing(name))
-        return cls("sink", capabilities, exports, CONTRACTS[-1])
+        return cls("sink", capabilities, exports)
 
     @classmethod
     def parse(cls, text: str) -> World:
@@ -64,11 +64,15 @@ class World:
                 )
         imports = re.findall(r"\bimport\s+materialize:sink/([\w-]+)", code)
         exports = dict(re.findall(r"\bexport\s+materialize:sink/([\w-]+)@([\w.+-]+)", code))
-        if len(set(exports.values())) > 1:
-            raise Refusal("wit/world.wit exports several versions of the contract: use one for all")
+        for name, version in exports.items():
+            if version != CONTRACT:
+                raise Refusal(
+                    f"wit/world.wit exports {name}@{version}, but this SDK implements {CONTRACT}: "
+                    f"delete the folder wit, or change the version of every export to {CONTRACT}"
+                )
         capabilities = tuple(name for name in host.CAPABILITIES if name in imports)
         optional = tuple(name for name in OPTIONAL_EXPORTS if name in exports)
-        return cls(world[1], capabilities, optional, exports.get("sink", CONTRACTS[0]))
+        return cls(world[1], capabilities, optional)
 
     def files(self, own: Path | None, *, has_script: bool) -> dict[str, bytes]:
         """The WIT package of the component: the project's folder `own`, or else the derived world."""
@@ -77,7 +81,7 @@ class World:
         else:
             items = [f"import materialize:sink/{name}" for name in self.capabilities]
             items += [f"export materialize:sink/{name}" for name in ("sink", *self.exports)]
-            body = "".join(f"    {item}@{self.export_version};\n" for item in items)
+            body = "".join(f"    {item}@{CONTRACT};\n" for item in items)
             files = _wit_files(LATEST_WIT, "deps/materialize-sink/")
             files["world.wit"] = f"package local:sink;\nworld {self.name} {{\n{body}}}\n".encode()
         if has_script:
