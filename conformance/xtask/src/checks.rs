@@ -19,6 +19,7 @@ const HOST_LAYERS: &[&[&str]] = &[
     &[
         "guest-sdk/text",
         "host/builtins",
+        "host/files",
         "host/health",
         "host/message",
         "host/scheduler",

@@ -1,7 +1,6 @@
 //! Reads files and values that users supply, checking their size and nesting first.
 
-use std::io::{self, ErrorKind};
-use std::path::Path;
+pub use mz_sink_files::read_text;
 
 use crate::shape;
 
@@ -10,15 +9,6 @@ pub const MAX_FILE: u64 = 16 << 20;
 
 /// The largest file that a command has generated, such as a plan or a recorded scenario, in bytes.
 pub const MAX_GENERATED_FILE: u64 = 1 << 30;
-
-/// Reads a text file of at most `max` bytes. A pipe or a device is not read beyond that.
-///
-/// # Errors
-/// Returns [`ErrorKind::FileTooLarge`] if it is larger, and [`ErrorKind::InvalidData`] if it is not UTF-8.
-pub fn read_text(path: &Path, max: u64) -> io::Result<String> {
-    let bytes = mz_sink_connect::secret::read_file(path, max)?;
-    String::from_utf8(bytes).map_err(|_| io::Error::new(ErrorKind::InvalidData, "it is not UTF-8"))
-}
 
 /// Parses one TOML value. Returns `None` if the text is not TOML.
 ///
@@ -33,6 +23,8 @@ pub fn parse_value(text: &str) -> Result<Option<toml::Value>, &'static str> {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
+    use std::path::Path;
+
     use super::*;
     use crate::{Config, Document};
 
@@ -71,13 +63,6 @@ mod tests {
 
     #[test]
     fn a_file_is_not_read_beyond_its_limit() {
-        let file = tempfile::NamedTempFile::new().unwrap();
-        std::fs::write(&file, "four").unwrap();
-        assert_eq!(read_text(file.path(), 4).unwrap(), "four");
-        assert_eq!(
-            read_text(file.path(), 3).unwrap_err().kind(),
-            ErrorKind::FileTooLarge
-        );
         let error = Config::load(Path::new("/dev/zero"), |_| None).unwrap_err();
         assert!(
             error

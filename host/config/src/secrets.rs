@@ -9,7 +9,7 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 pub use mz_sink_connect::secret::from_file;
-use mz_sink_connect::secret::{BOM, LONGEST, read, trimmed};
+use mz_sink_connect::secret::{LONGEST, read, trimmed};
 use rustix::process::{Pid, Signal, kill_process_group};
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -93,7 +93,7 @@ impl std::fmt::Debug for SecretValue {
 
 /// The content of an environment variable.
 pub(super) fn from_env(name: &str, value: Option<&String>) -> Result<String, String> {
-    match value.map(|value| value.trim_start_matches(BOM)) {
+    match value.map(|value| mz_sink_files::without_bom(value)) {
         Some(value) if !value.is_empty() => Ok(value.into()),
         _ if !may_be_variable(name) => Err(
             "there is no environment variable of this name (not shown, because it may be the \

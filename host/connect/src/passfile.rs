@@ -8,7 +8,7 @@ use crate::refusal::Problem;
 
 /// The password for `config`. As in libpq, an unreadable file is no error: the server may not ask for one.
 pub(crate) fn password(path: &str, config: &Config) -> Result<Option<Vec<u8>>, Problem> {
-    let content = crate::secret::read_file(path.as_ref(), crate::secret::MAX_FILE);
+    let content = mz_sink_files::read(path.as_ref(), crate::secret::MAX_FILE);
     let content = content.unwrap_or_else(|error| {
         tracing::warn!("cannot read {path}, which passfile names: {error}");
         Vec::new()
@@ -35,9 +35,6 @@ pub(crate) fn password(path: &str, config: &Config) -> Result<Option<Vec<u8>>, P
 
 /// The file has no encoding, so it is compared as bytes.
 fn look_up(content: &[u8], wanted: [&str; 4]) -> Option<Vec<u8>> {
-    let content = content
-        .strip_prefix("\u{feff}".as_bytes())
-        .unwrap_or(content);
     let mut entries = content.split(|byte| *byte == b'\n').map(fields);
     entries.find_map(|entry| {
         let mut pairs = entry.iter().zip(wanted);

@@ -7,9 +7,6 @@ use std::path::Path;
 /// The longest secret, in bytes. More could fill the memory, and is probably a wrong file.
 pub const LONGEST: u64 = 64 << 10;
 
-/// Some editors start a file with a byte order mark. It is never part of a secret.
-pub const BOM: char = '\u{feff}';
-
 /// Reads to the end; `None` if the text is too long for a secret.
 pub fn read(from: impl Read) -> io::Result<Option<String>> {
     let mut text = String::new();
@@ -19,17 +16,6 @@ pub fn read(from: impl Read) -> io::Result<Option<String>> {
 
 /// The largest file of certificates, keys or passwords, in bytes.
 pub(crate) const MAX_FILE: u64 = 16 << 20;
-
-/// Reads a file of at most `max` bytes. A device or a pipe is not read beyond the limit.
-pub fn read_file(path: &Path, max: u64) -> io::Result<Vec<u8>> {
-    let file = File::open(path)?;
-    let mut bytes = Vec::new();
-    if file.metadata()?.len() > max || file.take(max + 1).read_to_end(&mut bytes)? as u64 > max {
-        let message = format!("it is larger than the limit of {max} bytes");
-        return Err(io::Error::new(io::ErrorKind::FileTooLarge, message));
-    }
-    Ok(bytes)
-}
 
 /// The content of a file, without a newline at its end. May wait, if it is a pipe.
 ///
@@ -51,6 +37,6 @@ pub fn from_file(path: &Path) -> Result<String, String> {
 
 /// Removes a byte order mark and final newlines; `None` if nothing is left.
 pub fn trimmed(text: String) -> Option<String> {
-    let text = text.trim_start_matches(BOM).trim_end_matches(['\r', '\n']);
+    let text = mz_sink_files::without_bom(&text).trim_end_matches(['\r', '\n']);
     (!text.is_empty()).then(|| text.into())
 }

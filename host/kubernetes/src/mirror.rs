@@ -5,11 +5,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, Permissions};
-use std::io::{self, Write};
+use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use tempfile::{NamedTempFile, TempDir};
+use mz_sink_files::{Durability, Mode};
+use tempfile::TempDir;
 
 use crate::assignment::{Assignment, sink_path, tenant_path};
 use crate::cluster::Secret;
@@ -123,12 +124,8 @@ fn is_abandoned(mirror: &Path) -> bool {
 }
 
 fn write_atomically(path: &Path, content: &[u8]) -> io::Result<()> {
-    let folder = path.parent().unwrap_or(path);
-    fs::create_dir_all(folder)?;
-    let mut file = NamedTempFile::new_in(folder)?;
-    file.write_all(content)?;
-    file.persist(path)?;
-    Ok(())
+    fs::create_dir_all(path.parent().unwrap_or(path))?;
+    mz_sink_files::replace(path, content, Mode::Private, Durability::Unsynced)
 }
 
 #[cfg(test)]

@@ -9,11 +9,12 @@
 //! The modification time of an entry is the time of its last use.
 
 use std::fs::{File, Metadata};
-use std::io::{self, Read, Write};
+use std::io::{self, Read};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
+use mz_sink_files::{Durability, Mode, PARTIAL_PREFIX};
 use wasmtime::component::Component;
 
 use crate::artifact::{Artifact, Origin};
@@ -21,8 +22,6 @@ use crate::error::LoadError;
 
 /// The file name suffix of cache entries.
 const SUFFIX: &str = ".cwasm";
-/// The file name prefix of entries that are still being written.
-const PARTIAL: &str = ".partial-";
 /// A partial file that is older than this was left by a crash.
 const STALE: Duration = Duration::from_secs(60 * 60);
 
@@ -103,13 +102,13 @@ impl Cache {
     }
 
     fn write(&self, path: &Path, artifact: &Artifact) -> io::Result<()> {
-        let mut file = tempfile::Builder::new()
-            .prefix(PARTIAL)
-            .tempfile_in(&self.dir)?;
-        file.write_all(artifact.as_bytes())?;
         // No fsync is needed: an entry that a crash has damaged fails the seal check.
-        file.persist(path)?;
-        Ok(())
+        mz_sink_files::replace(
+            path,
+            artifact.as_bytes(),
+            Mode::Private,
+            Durability::Unsynced,
+        )
     }
 
     /// Removes the least recently used entries until the rest is small enough, and partial files
@@ -127,7 +126,9 @@ impl Cache {
             let used = found.modified()?;
             if name.ends_with(SUFFIX) {
                 entries.push((used, found.len(), entry.path()));
-            } else if name.starts_with(PARTIAL) && used.elapsed().is_ok_and(|age| age > STALE) {
+            } else if name.starts_with(PARTIAL_PREFIX)
+                && used.elapsed().is_ok_and(|age| age > STALE)
+            {
                 remove(&entry.path())?;
             }
         }

@@ -54,12 +54,6 @@ fn compile(folder: &Path, out: Option<&Path>, programs: Option<&Path>) -> Result
         project: project.clone(),
     })?;
     let file = candidate.file();
-    if matches!(
-        language,
-        Language::JavaScript | Language::TypeScript | Language::Python
-    ) {
-        candidate.start_from_installed();
-    }
     match language {
         Language::Rust => rust::build(&project, file)?,
         Language::JavaScript | Language::TypeScript => javascript(&project, file)?,
@@ -143,25 +137,6 @@ fn not_installed(project: &Path, language: Language) -> Error {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    /// The SDK of 0.1.6 skips building an engine only if it finds its last output.
-    #[test]
-    #[ignore = "needs Node"]
-    fn the_javascript_sdk_finds_its_last_output() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let tool = folder.path().join("node_modules/mz-wasm-sink-sdk/build");
-        fs::create_dir_all(&tool).expect("a folder");
-        let append = "require('fs').appendFileSync(process.argv[3], 'x')";
-        fs::write(tool.join("main.js"), append).expect("a file");
-        fs::write(folder.path().join("package.json"), r#"{"name": "j"}"#).expect("a file");
-        for expected in ["x", "xx"] {
-            let built = build(folder.path(), None, None).expect("a build");
-            assert_eq!(
-                fs::read_to_string(built.component).expect("a file"),
-                expected
-            );
-        }
-    }
 
     #[test]
     fn dependencies_that_are_not_installed_are_told_with_the_command() {

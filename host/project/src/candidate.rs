@@ -4,6 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
+use mz_sink_files::{Durability, Mode};
 use tempfile::TempDir;
 
 use crate::build::Built;
@@ -31,13 +32,6 @@ impl Candidate {
             started: SystemTime::now(),
             _folder: folder,
         })
-    }
-
-    /// Copies the project's component to the temporary file, for a tool that skips work if its output
-    /// is current.
-    pub(crate) fn start_from_installed(&self) {
-        // Without the copy, the tool merely does all of its work.
-        let _ = fs::read(self.destination()).and_then(|bytes| fs::write(&self.file, bytes));
     }
 
     /// The temporary file.
@@ -71,14 +65,12 @@ impl Candidate {
             stale::mark_current(component, self.started);
             return Ok(self.destination);
         }
-        // A rename cannot cross file systems, so the file is first copied beside its destination.
-        let partial = component.with_extension(format!("{}.partial", std::process::id()));
-        let copied = fs::copy(&self.file, &partial);
-        if let Err(error) = copied.and_then(|_| fs::rename(&partial, component)) {
-            // The copy may not exist.
-            let _ = fs::remove_file(&partial);
-            return Err(Error::file(component)(error));
-        }
+        let copy = || {
+            let built = fs::File::open(&self.file)?;
+            let mode = Mode::Exact(built.metadata()?.permissions());
+            mz_sink_files::replace(component, built, mode, Durability::Unsynced)
+        };
+        copy().map_err(Error::file(component))?;
         Ok(self.destination)
     }
 }

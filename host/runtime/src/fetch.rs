@@ -132,8 +132,7 @@ fn key(path: &Path) -> Result<PublicKey, String> {
     let shown = path.display();
     let pem = input::read_text(path, input::MAX_FILE);
     let pem = pem.map_err(|error| format!("cannot read {shown}: {error}; check the path"))?;
-    let pem = pem.strip_prefix('\u{feff}').unwrap_or(&pem).as_bytes();
-    PublicKey::from_pem(pem).map_err(|reason| {
+    PublicKey::from_pem(pem.as_bytes()).map_err(|reason| {
         format!("{shown} cannot be used: {reason}; use a key from `cosign generate-key-pair`")
     })
 }

@@ -13,7 +13,7 @@ use x509_cert::Certificate;
 use x509_cert::der::{Decode as _, Encode as _};
 
 use crate::refusal::FileError;
-use crate::secret::{MAX_FILE, read_file};
+use crate::secret::MAX_FILE;
 
 fn unusable(path: &Path, reason: impl ToString) -> FileError {
     FileError {
@@ -120,16 +120,12 @@ fn reload<T>(
     last.clone()
 }
 
-fn read_without_bom(path: &Path) -> Result<Vec<u8>, FileError> {
-    let bytes = read_file(path, MAX_FILE).map_err(|error| unusable(path, error))?;
-    Ok(bytes
-        .strip_prefix("\u{feff}".as_bytes())
-        .unwrap_or(&bytes)
-        .into())
+fn read_pem(path: &Path) -> Result<Vec<u8>, FileError> {
+    mz_sink_files::read(path, MAX_FILE).map_err(|error| unusable(path, error))
 }
 
 fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, FileError> {
-    let pem = read_without_bom(path)?;
+    let pem = read_pem(path)?;
     match CertificateDer::pem_slice_iter(&pem).collect::<Result<Vec<_>, _>>() {
         Ok(found) if found.is_empty() => Err(unusable(path, "it contains no certificate")),
         Ok(found) => Ok(found),
@@ -154,7 +150,7 @@ fn read_anchors(path: &Path) -> Result<Anchors, FileError> {
 
 fn read_identity(certificate: &Path, key: &Path) -> Result<CertifiedKey, FileError> {
     let chain = read_certificates(certificate)?;
-    let bytes = read_without_bom(key)?;
+    let bytes = read_pem(key)?;
     if String::from_utf8_lossy(&bytes).contains("ENCRYPTED") {
         return Err(unusable(
             key,

@@ -9,6 +9,7 @@ use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
 use mz_sink_config::Config;
+use mz_sink_files::{Durability, Mode};
 
 use super::home::{Home, state_directory};
 use super::{address, record};
@@ -86,8 +87,6 @@ pub(crate) fn write_locked(path: &Path, bytes: &[u8]) -> io::Result<File> {
 /// Replaces the file atomically, with mode 0600. Skips `fsync`, because the sink is blocked during
 /// the write.
 pub(crate) fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let mut file = record::temporary_in(path.parent().unwrap_or(path))?;
-    file.write_all(bytes)?;
-    file.persist(path)?;
-    Ok(())
+    record::create_folder(path.parent().unwrap_or(path))?;
+    mz_sink_files::replace(path, bytes, Mode::Private, Durability::Unsynced)
 }

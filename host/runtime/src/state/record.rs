@@ -11,6 +11,7 @@ use mz_sink_config::provenance::Resolution;
 use mz_sink_core::checkpoint::Checkpoint;
 use mz_sink_core::owner::{AddressDigest, Hex, LocationDigest, Owner, ServerDigest, TargetDigest};
 use mz_sink_core::types::View;
+use mz_sink_files::{Durability, Mode};
 use serde::{Deserialize, Serialize};
 
 use super::address::absolute;
@@ -187,25 +188,22 @@ pub(crate) fn files_with(folder: &Path, extension: &str) -> Vec<PathBuf> {
     files.collect()
 }
 
-/// Creates a temporary file in `folder`, creating the folder if necessary. Only the current user
-/// can read the file or a new folder.
-pub(super) fn temporary_in(folder: &Path) -> io::Result<tempfile::NamedTempFile> {
-    if let Ok(file) = tempfile::NamedTempFile::new_in(folder) {
-        return Ok(file);
-    }
+/// Creates `folder` if it is missing. Only the current user can read a new folder.
+pub(super) fn create_folder(folder: &Path) -> io::Result<()> {
     fs::DirBuilder::new()
         .recursive(true)
         .mode(0o700)
-        .create(folder)?;
+        .create(folder)
+}
+
+/// Creates a private temporary file in `folder`, creating the folder if necessary.
+pub(super) fn temporary_in(folder: &Path) -> io::Result<tempfile::NamedTempFile> {
+    create_folder(folder)?;
     tempfile::NamedTempFile::new_in(folder)
 }
 
-/// Replaces a file atomically and durably.
-pub(crate) fn replace(path: &Path, mut content: impl Read) -> io::Result<()> {
-    let folder = path.parent().unwrap_or(path);
-    let mut file = temporary_in(folder)?;
-    io::copy(&mut content, &mut file)?;
-    file.as_file().sync_all()?;
-    file.persist(path)?;
-    fs::File::open(folder)?.sync_all()
+/// Replaces a private file atomically and durably, creating its folder if necessary.
+pub(crate) fn replace(path: &Path, content: impl Read) -> io::Result<()> {
+    create_folder(path.parent().unwrap_or(path))?;
+    mz_sink_files::replace(path, content, Mode::Private, Durability::Synced)
 }

@@ -11,14 +11,14 @@
 //! [`SinkFiles::settle`] applies that rule after every deployment, and before the next in case of a
 //! crash.
 
-use std::fs::{self, File, Permissions};
-use std::io::{self, Write};
-use std::os::unix::fs::PermissionsExt;
+use std::fs::{self, File};
+use std::io;
 use std::path::{Path, PathBuf};
 
 use mz_sink_admin::Problem;
 use mz_sink_config::input;
 use mz_sink_config::tenants::SinkName;
+use mz_sink_files::{Durability, Mode};
 use sha2::{Digest, Sha256};
 
 #[derive(Clone)]
@@ -192,14 +192,7 @@ impl SinkFiles {
 
     fn persist(&self, path: &Path, bytes: &[u8]) -> io::Result<()> {
         fs::create_dir_all(&self.folder)?;
-        // The umask applies, as for any other file.
-        let mut builder = tempfile::Builder::new();
-        let builder = builder.permissions(Permissions::from_mode(0o666));
-        let mut file = builder.tempfile_in(&self.folder)?;
-        file.write_all(bytes)?;
-        file.as_file().sync_all()?;
-        file.persist(path)?;
-        self.sync()
+        mz_sink_files::replace(path, bytes, Mode::Default, Durability::Synced)
     }
 
     fn sync(&self) -> io::Result<()> {

@@ -4,6 +4,7 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
+use mz_sink_files::{Durability, Mode};
 use mz_sink_runtime::Failure;
 
 use super::file::{Files, Plan, SERVE, files};
@@ -114,13 +115,8 @@ fn no_links(directory: &Path, folder: &Path) -> Result<(), Failure> {
 
 /// Replaces a file atomically. An existing file keeps its mode, and a new one gets that of `from`.
 fn copy(from: &Path, to: &Path) -> io::Result<()> {
-    let folder = to.parent().unwrap_or(Path::new("."));
-    fs::create_dir_all(folder)?;
-    let mut file = tempfile::NamedTempFile::new_in(folder)?;
-    io::copy(&mut File::open(from)?, &mut file)?;
-    let mode = fs::metadata(to).or_else(|_| fs::metadata(from))?;
-    file.as_file().set_permissions(mode.permissions())?;
-    file.as_file().sync_all()?;
-    file.persist(to)?;
-    Ok(())
+    fs::create_dir_all(to.parent().unwrap_or(Path::new(".")))?;
+    let metadata = fs::metadata(to).or_else(|_| fs::metadata(from))?;
+    let mode = Mode::Exact(metadata.permissions());
+    mz_sink_files::replace(to, File::open(from)?, mode, Durability::Synced)
 }

@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use mz_sink_admin::Problem;
-use mz_sink_connect::secret::read_file;
 use mz_sink_runtime::{Builtin, ComponentPlace, Failure, load};
 use mz_sink_supervisor::locate::as_config_file;
 use reqwest::{Method, RequestBuilder};
@@ -149,7 +148,6 @@ impl Upload {
             let text = format!("{} is not UTF-8", path.display());
             Failure::usage("config", text).advise("save it as plain text")
         })?;
-        let config = config.trim_start_matches('\u{feff}').to_owned();
         let upload = Self {
             path,
             config,
@@ -235,7 +233,7 @@ impl Server {
 }
 
 fn read(path: &Path, max_bytes: u64, limit: &str) -> Result<Vec<u8>, Failure> {
-    read_file(path, max_bytes).map_err(|error| {
+    mz_sink_files::read(path, max_bytes).map_err(|error| {
         let why = match error.kind() {
             ErrorKind::FileTooLarge => {
                 format!("it exceeds the {max_bytes} bytes allowed by {limit}")
