@@ -237,7 +237,7 @@ async fn every_documented_state_reads_the_same_everywhere() {
     let mut cases = cases();
     let states: BTreeSet<_> = cases.iter().map(|case| case.state).collect();
     assert_eq!(states, documented("Activities"));
-    let activities = Activity::ALL.into_iter().chain([Activity::Queued]);
+    let activities = Activity::ALL.into_iter();
     assert_eq!(states, activities.map(Activity::name).collect());
     assert!(
         cases

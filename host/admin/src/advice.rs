@@ -11,8 +11,6 @@ const WHILE_RETRYING: &str = "wait for the next retry, and fix the cause if the 
 
 /// The texts of a status as data, so that a client can complete their commands.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
-#[non_exhaustive]
 pub struct StatusParts {
     /// The code of `diagnostic`.
     pub code: String,
@@ -22,8 +20,8 @@ pub struct StatusParts {
     pub last_error: Option<Message>,
     /// The result of the last comparison.
     pub last_verification: Option<Message>,
-    /// The evidence of the sink's health. Older servers do not send it.
-    pub evidence: Option<Evidence>,
+    /// The evidence of the sink's health.
+    pub evidence: Evidence,
 }
 
 impl Status {
@@ -35,15 +33,8 @@ impl Status {
             && working.map(Activity::name).contains(&&*self.state)
     }
 
-    /// The parts of the status of a server that sends none.
-    #[allow(clippy::disallowed_methods, reason = "an older server")]
-    pub fn parts_from_text(&self) -> StatusParts {
-        let error = self.last_error.as_ref();
-        let message = error.map(|error| Message::from_server(&error.code, &error.text));
-        self.parts(message.as_ref(), Audience::default())
-    }
-
-    /// `last` is the message of the last error, and `audience` words its settings.
+    /// `last` is the message of the last error, and `audience` words its settings. The caller
+    /// adds the evidence.
     pub(crate) fn parts(&self, last: Option<&Message>, mut audience: Audience) -> StatusParts {
         audience.restarts = self.stuck_reason() == Some(StuckReason::Failing);
         let last_error = last.map(|message| message.with_settings_for(&audience));
@@ -53,7 +44,7 @@ impl Status {
             diagnostic,
             last_error,
             last_verification: None,
-            evidence: None,
+            evidence: Evidence::default(),
         }
     }
 

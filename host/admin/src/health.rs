@@ -11,19 +11,17 @@ use mz_sink_health::{Activity, FAILING, Observation, StuckReason};
 use mz_sink_message::plural::counted;
 use mz_sink_message::{Audience, Message, command};
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 use utoipa::ToSchema;
 
-use crate::advice::StatusParts;
 use crate::diagnostic::Diagnostic;
 use crate::record::Record;
 use crate::status::{Status, lag, stuck_message};
 
 /// The verdict on a sink's health.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Health {
     /// `running`, `degraded`, `behind`, `stuck`, `failed`, `paused`, `stopped` or `unknown`.
-    pub state: &'static str,
+    pub state: String,
     /// Whether the target is being kept up to date and has no known damage, as `status --check` decides it.
     pub is_healthy: bool,
     /// Why the sink is in this state.
@@ -37,7 +35,7 @@ pub struct Health {
 }
 
 /// The numbers of a sink's stored dead letters.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct DeadLetterCount {
     /// All dead letters, as `dlq list` shows them.
     pub stored: usize,
@@ -90,7 +88,7 @@ fn lacks_view(activity: Activity, code: &str) -> bool {
 impl Evidence {
     /// Returns what this process knows about a sink.
     pub fn of(record: &Record) -> Self {
-        Status::with_parts(record).2
+        Status::with_parts(record).1.evidence
     }
 
     /// As [`Self::of`], but `error` is set only if it is that of another process.
@@ -173,41 +171,6 @@ impl Evidence {
         evidence
     }
 
-    /// Derives the evidence from the response of an older server, whose JSON is `fields`.
-    pub fn from_status(status: &Status, parts: &StatusParts, fields: &Value) -> Self {
-        let activity = serde_json::from_value(status.state.as_str().into()).unwrap_or_default();
-        let stuck = status.stuck.as_ref().map(|stuck| {
-            serde_json::from_value(stuck.code.as_str().into()).unwrap_or(StuckReason::Failing)
-        });
-        // A committed frontier without a lag is the end of the stream.
-        let lag_ms = status.lag_ms.or(status.frontier.map(|_| 0));
-        let error = status.last_error.as_ref();
-        let error = error.filter(|error| lag_ms.is_none_or(|lag_ms| error.ago_ms <= lag_ms));
-        let stale = fields["stale"]["text"].as_str().map(String::from);
-        let refused = fields["refused_change"]["summary"].as_str();
-        Self {
-            facts: Facts {
-                process: Process::Reports(activity),
-                lag: lag_ms.map(Duration::from_millis),
-                stuck,
-                is_retrying: status.is_retrying(),
-                lacks_view: error.is_some_and(|error| lacks_view(activity, &error.code)),
-                is_stale: stale.is_some(),
-                is_change_refused: refused.is_some(),
-                ..Facts::default()
-            },
-            error: parts.diagnostic.clone(),
-            is_error_current: error.is_some(),
-            has_pending_changes: status.memory_bytes + status.disk_bytes > 0,
-            stale,
-            load: (fields["snapshot_rows"].as_u64()).zip(fields["snapshot_total_rows"].as_u64()),
-            is_throttled: fields["is_throttled"] == true,
-            refused_change: refused.map(Message::new),
-            is_standby: activity == Activity::StandingBy,
-            ..Self::default()
-        }
-    }
-
     /// Whether the reporting process knows the lag. A fenced process that does not stand by no longer
     /// reads the checkpoint.
     pub(crate) fn has_own_lag(&self, activity: Activity) -> bool {
@@ -250,7 +213,7 @@ impl Evidence {
         }
         let warnings = verdict.warnings.iter().copied().map(Reason::Warning);
         Health {
-            state: verdict.state.name(),
+            state: verdict.state.name().into(),
             is_healthy: verdict.is_healthy,
             reason,
             warnings: (warnings

@@ -48,4 +48,5 @@ pub use rollout::{Rollout, Started};
 pub use socket::{SocketError, folder as socket_folder, sockets};
 pub use staleness::Stale;
 pub use status::{Failure, Status, Trouble};
+pub use status_response::StatusResponse;
 pub use verification::LastVerification;

@@ -44,7 +44,7 @@ pub struct Line {
 pub(crate) struct TypedLine {
     #[serde(flatten)]
     pub(crate) line: Line,
-    /// `null` if there is no command. Only an older server omits the field.
+    /// `null` if there is no command.
     parts: Option<Message>,
 }
 

@@ -105,13 +105,8 @@ pub trait Operations: Send + Sync + 'static {
     }
 
     /// Creates or replaces a sink, and undoes that if the sink fails to start. `name` is not validated.
-    fn deploy(&self, _name: Name, _upload: Upload) -> Work<'_> {
-        Box::pin(async { Err(Problem::no_uploads()) })
-    }
-
-    /// [`Self::deploy`] with a typed remedy in its error.
-    fn deploy_with_parts(&self, name: Name, upload: Upload) -> CommandResult<'_, String> {
-        Box::pin(async { Ok(self.deploy(name, upload).await?) })
+    fn deploy(&self, _name: Name, _upload: Upload) -> CommandResult<'_, String> {
+        Box::pin(async { Err(Problem::no_uploads().into()) })
     }
 
     /// Deploys the version that the last deployment replaced. `name` is not validated.

@@ -1,10 +1,10 @@
 //! The part of a status that says why a sink's data is old.
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 /// An object whose frontier stands still in Materialize, although it has no refresh schedule.
-#[derive(Clone, Serialize, ToSchema)]
+#[derive(Clone, Serialize, Deserialize, ToSchema)]
 pub struct Stale {
     /// The object.
     object: String,
@@ -17,7 +17,7 @@ pub struct Stale {
 }
 
 /// A source in Materialize that is not running.
-#[derive(Clone, Serialize, ToSchema)]
+#[derive(Clone, Serialize, Deserialize, ToSchema)]
 struct StoppedSource {
     /// Its full name; `null` if it is outside the tenant's objects.
     name: Option<String>,

@@ -166,8 +166,8 @@ impl Status {
         Self::with_parts(record).0
     }
 
-    /// Returns the sink's status, its typed messages, and the evidence of its health.
-    pub(crate) fn with_parts(record: &Record) -> (Self, StatusParts, Evidence) {
+    /// Returns the sink's status, and its typed messages with the evidence of its health.
+    pub(crate) fn with_parts(record: &Record) -> (Self, StatusParts) {
         let worker = record.progress.snapshot();
         let seen = seen(record, &worker);
         let (about, usage) = record.component();
@@ -224,6 +224,6 @@ impl Status {
         };
         let parts = status.parts(last.as_ref().map(|(_, message)| message), record.audience());
         evidence.error = evidence.error.or_else(|| parts.diagnostic.clone());
-        (status, parts, evidence)
+        (status, StatusParts { evidence, ..parts })
     }
 }

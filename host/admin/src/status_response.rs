@@ -1,7 +1,10 @@
-//! The admin API's response for one sink: the released [`Status`], which cannot gain fields, and
-//! the details that were added beside it.
+//! The admin API's response for one sink, as the server writes it and a client reads it.
+//!
+//! [`Status`] is the part that `sinks --json` and `status --json` print. A client and a server that
+//! are one release apart must understand each other, so a new field must be optional.
 
-use serde::Serialize;
+use mz_sink_message::Audience;
+use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::advice::StatusParts;
@@ -13,50 +16,51 @@ use crate::status::{Status, millis};
 use crate::verification::LastVerification;
 
 /// The status of a sink. Counters start at zero when the process starts.
-#[derive(Serialize, ToSchema)]
-pub(crate) struct StatusResponse {
+#[derive(Serialize, Deserialize, ToSchema)]
+pub struct StatusResponse {
+    /// The state and the counters.
     #[serde(flatten)]
-    status: Status,
+    pub status: Status,
     /// The verdict on the sink's health, as every command shows it.
-    health: Health,
+    pub health: Health,
     /// The process that has sent this status, as `HOST:PID`.
-    process: &'static str,
+    pub process: String,
     /// The stored dead letters; `null` until they are counted.
-    stored_dead_letters: Option<DeadLetterCount>,
+    pub stored_dead_letters: Option<DeadLetterCount>,
     /// Milliseconds until the next retry or restart, while the sink waits for one.
-    next_retry_ms: Option<u64>,
+    pub next_retry_ms: Option<u64>,
     /// Where the sink writes, in words; `null` until its component is loaded.
-    target: Option<String>,
+    pub target: Option<String>,
     /// The fraction of a streamed snapshot that the sink has read, from 0 to 1.
-    snapshot_ratio: Option<f64>,
+    pub snapshot_ratio: Option<f64>,
     /// The rows of that snapshot that the sink has read.
-    snapshot_rows: Option<u64>,
+    pub snapshot_rows: Option<u64>,
     /// All rows of that snapshot.
-    snapshot_total_rows: Option<u64>,
+    pub snapshot_total_rows: Option<u64>,
     /// The estimated time remaining for the snapshot, in milliseconds.
-    snapshot_left_ms: Option<u64>,
+    pub snapshot_left_ms: Option<u64>,
     /// The last interval whose individual changes the sink did not receive.
-    last_gap: Option<GapResponse>,
+    pub last_gap: Option<GapResponse>,
     /// Whether its worker is retrying an error, and the sink is not stuck yet.
-    is_retrying: bool,
+    pub is_retrying: bool,
     /// Whether the sink is waiting for a service's rate limit, or has done so within the last minute.
-    is_throttled: bool,
+    pub is_throttled: bool,
     /// Why the sink is not delivering, or else its last error, laid out for display.
-    diagnostic: Option<Diagnostic>,
+    pub diagnostic: Option<Diagnostic>,
     /// Why the sink's files are not in effect. It runs a previous version until the process exits.
-    refused_change: Option<Diagnostic>,
+    pub refused_change: Option<Diagnostic>,
     /// Why the data is old, if the cause is in Materialize.
-    stale: Option<Stale>,
+    pub stale: Option<Stale>,
     /// The worker's last comparison of its target with its views.
-    last_verification: Option<LastVerification>,
+    pub last_verification: Option<LastVerification>,
     /// `diagnostic`, `last_error` and `last_verification` as lists of texts and commands.
     #[schema(value_type = Object)]
-    parts: StatusParts,
+    pub parts: StatusParts,
 }
 
 /// A gap in the changes, and how it was closed.
-#[derive(Serialize, ToSchema)]
-struct GapResponse {
+#[derive(Serialize, Deserialize, ToSchema)]
+pub struct GapResponse {
     /// The committed frontier before the gap, in milliseconds since the Unix epoch.
     lower: u64,
     /// The committed frontier after the gap.
@@ -71,13 +75,14 @@ struct GapResponse {
 }
 
 impl StatusResponse {
-    pub(crate) fn of(record: &Record) -> Self {
+    /// Returns the current status of a sink.
+    pub fn of(record: &Record) -> Self {
         let loading = record.progress.loading();
-        let (status, mut parts, evidence) = Status::with_parts(record);
+        let (status, mut parts) = Status::with_parts(record);
         let audience = record.audience();
+        let evidence = &parts.evidence;
         let health = evidence.health(&evidence.verdict(), &audience);
         let is_throttled = evidence.is_throttled;
-        parts.evidence = Some(evidence);
         parts.last_verification = (record.progress.verification())
             .map(|last| last.message().with_settings_for(&audience));
         let is_waiting = status.is_retrying() || status.stuck.is_some();
@@ -89,7 +94,7 @@ impl StatusResponse {
         };
         Self {
             health,
-            process: process_name(),
+            process: process_name().into(),
             stored_dead_letters: record.dead_letters(),
             next_retry_ms: next_retry.map(millis),
             target: record.target(),
@@ -115,5 +120,23 @@ impl StatusResponse {
                 rows: gap.rows,
             }),
         }
+    }
+
+    /// Says for which process the reporting one stands by, if it does.
+    pub fn standby_note(&self) -> Option<String> {
+        let evidence = &self.parts.evidence;
+        evidence.is_standby.then(|| match &evidence.active_process {
+            Some(process) => format!("stands by for the process {process}"),
+            None => "stands by for another process or a command".into(),
+        })
+    }
+
+    /// Returns the worker's last comparison, with commands for `audience`.
+    pub fn last_verification_for(&self, audience: &Audience) -> Option<LastVerification> {
+        let mut last = self.last_verification.clone()?;
+        if let Some(message) = &self.parts.last_verification {
+            last.text = message.text(audience);
+        }
+        Some(last)
     }
 }

@@ -52,10 +52,11 @@ pub enum Activity {
 }
 
 impl Activity {
-    /// All of them but `queued`. The length of this array is released API.
-    pub const ALL: [Self; 9] = [
+    /// Every activity.
+    pub const ALL: [Self; 10] = [
         Self::Waiting,
         Self::Starting,
+        Self::Queued,
         Self::Snapshot,
         Self::Running,
         Self::StandingBy,

@@ -128,7 +128,7 @@ pub(super) async fn deploy(State(admin): State<Admin>, target: Target, request: 
     );
     let work = async move {
         let _exclusive = exclusive;
-        admin.operations.deploy_with_parts(name, upload).await
+        admin.operations.deploy(name, upload).await
     };
     target.0.run("deploy", &about, work).await
 }

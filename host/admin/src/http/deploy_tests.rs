@@ -49,7 +49,7 @@ impl Operations for Uploads {
     fn max_component_bytes(&self, _: &str) -> Result<u64, Problem> {
         Ok(3)
     }
-    fn deploy(&self, name: Name, upload: Upload) -> Work<'_> {
+    fn deploy(&self, name: Name, upload: Upload) -> CommandResult<'_, String> {
         self.0
             .lock()
             .unwrap()
@@ -193,16 +193,6 @@ async fn only_those_who_may_discard_dead_letters_see_their_keys() {
         );
         assert_eq!(listed.await, Ok(json!([expected])), "{token}");
     }
-
-    let former_release = axum::middleware::map_request(async |mut request: Request<Body>| {
-        let agent = "mz-wasm-sink/0.1.7".parse().unwrap();
-        request.headers_mut().insert("user-agent", agent);
-        request
-    });
-    let router = router.layer(former_release);
-    let line = "GET acme/a/dead-letters";
-    let listed = request(&router, LOOPBACK, STATUS, line, Body::empty()).await;
-    assert_eq!(listed, Ok(json!([{ "id": "1", "row_key": null }])));
 }
 
 #[tokio::test]

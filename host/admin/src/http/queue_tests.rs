@@ -51,8 +51,8 @@ impl Operations for Gated {
     fn max_component_bytes(&self, _: &str) -> Result<u64, Problem> {
         Ok(1 << 20)
     }
-    fn deploy(&self, _: Name, upload: Upload) -> Work<'_> {
-        Box::pin(async move { Err(Problem::bad_request("config", upload.config)) })
+    fn deploy(&self, _: Name, upload: Upload) -> CommandResult<'_, String> {
+        Box::pin(async move { Err(Problem::bad_request("config", upload.config).into()) })
     }
 }
 

@@ -8,9 +8,8 @@
 
 use axum::Json;
 use axum::extract::{FromRequestParts, Path};
-use axum::http::header::USER_AGENT;
+use axum::http::StatusCode;
 use axum::http::request::Parts;
-use axum::http::{HeaderMap, StatusCode};
 use serde::Deserialize;
 use serde_json::Value;
 use utoipa::ToSchema;
@@ -156,27 +155,16 @@ impl Recoverable {
         (status = 200, body = Vec<DeadLetterSummary>),
         (status = 409, body = Problem, content_type = "application/problem+json", description = "The sink does not store dead letters"),
     ))]
-pub(super) async fn dead_letters(Visible(sink): Visible, headers: HeaderMap) -> Response {
+pub(super) async fn dead_letters(Visible(sink): Visible) -> Response {
     let mut listed = sink.read_store(Command::ListDeadLetters).await?;
-    let letters = listed.as_array_mut().into_iter().flatten();
-    for letter in letters.filter_map(Value::as_object_mut) {
-        if !sink.caller.can_recover {
+    if !sink.caller.can_recover {
+        let letters = listed.as_array_mut().into_iter().flatten();
+        for letter in letters.filter_map(Value::as_object_mut) {
             // The hash is not salted, so it would confirm a guessed key.
             letter.extend(["key", "row_key"].map(|field| (field.into(), Value::Null)));
         }
-        if refuses_null_keys(&headers) {
-            letter.retain(|field, value| field != "key" || !value.is_null());
-        }
     }
     Ok(Json(listed))
-}
-
-/// Whether the caller is this program in a release up to 0.1.7, which can read only a `key` that is a
-/// string or absent.
-fn refuses_null_keys(headers: &HeaderMap) -> bool {
-    let agent = headers.get(USER_AGENT).map(|agent| agent.as_bytes());
-    let patch = agent.and_then(|agent| agent.strip_prefix(b"mz-wasm-sink/0.1."));
-    matches!(patch, Some([b'0'..=b'7']))
 }
 
 /// Get a dead letter with its values. Requires a recovery token or the socket.

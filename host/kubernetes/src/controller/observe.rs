@@ -238,7 +238,8 @@ fn worker_state(
     let evidence = Evidence::of(record);
     let health = evidence.health(&evidence.verdict(), &record.audience());
     // The messages of the other states change with every row of a snapshot.
-    let is_explained = matches!(health.state, "degraded" | "stuck" | "failed");
+    let state = evidence.verdict().state.name();
+    let is_explained = matches!(state, "degraded" | "stuck" | "failed");
     let message = is_explained.then(|| clean(&health.reason.summary));
     if let Some((content, problem)) = rollout.failed.filter(|failed| Some(failed.0) == desired) {
         *failed = Some(FailedVersion {
@@ -248,7 +249,7 @@ fn worker_state(
         });
     }
     WorkerState {
-        health: Some((health.state, message.unwrap_or_default())),
+        health: Some((state, message.unwrap_or_default())),
         state: status.state,
         is_ready: status.is_ready,
         has_frontier: status.frontier.is_some(),

@@ -139,7 +139,7 @@ impl Operations for SinkOperations {
         self.deployer()?.max_component_bytes(tenant)
     }
 
-    fn deploy_with_parts(&self, name: Name, upload: Upload) -> CommandResult<'_, String> {
+    fn deploy(&self, name: Name, upload: Upload) -> CommandResult<'_, String> {
         Box::pin(async move { self.deployer()?.deploy(&name, upload).await })
     }
 

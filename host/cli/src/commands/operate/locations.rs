@@ -40,7 +40,7 @@ impl Locations {
         } else {
             None
         };
-        let table = config.dead_letter_store.as_ref();
+        let table = config.dead_letter.store.as_ref();
         Ok(Self {
             identity: stored
                 .and_then(Owner::of)

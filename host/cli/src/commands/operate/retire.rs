@@ -112,7 +112,7 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
             ""
         };
         let has_file = (config.dead_letter.path.as_ref()).is_some_and(|path| path.exists());
-        let has_rows = config.dead_letter_store.is_some()
+        let has_rows = config.dead_letter.store.is_some()
             && dead_letters::list(config)?.is_some_and(|letters| !letters.is_empty());
         let is_shared = (has_file || has_rows) && state.shares_dead_letters();
         if (has_file || has_rows) && !is_shared {

@@ -8,19 +8,19 @@ mod process;
 use std::time::Duration;
 
 use mz_sink_admin::LastVerification;
+use mz_sink_admin::StatusResponse;
 use mz_sink_health::verdict::Process;
 use mz_sink_message::Audience;
 use mz_sink_runtime::last_run::LastRun;
 use mz_sink_runtime::route::Route;
 use mz_sink_runtime::{ComponentPlace, Config, Deployment, Failure};
-use serde::Deserialize as _;
 use serde_json::json;
 
 use super::stale::{self, StaleCheck};
 use super::{last_failure, table, time};
 use crate::commands::chosen::ChosenSink;
 use crate::commands::component;
-use crate::commands::remote::{self, WorkerReport};
+use crate::commands::remote;
 use crate::commands::runtime::block_on;
 use crate::commands::target::{Intent, choose_namesake};
 use crate::format::span;
@@ -265,7 +265,7 @@ async fn print_local_facts(
 /// The JSON fields and the table if `error` has kept the checkpoint from being read.
 fn local_details<'a>(
     sink_id: &'a str,
-    worker: Option<&'a WorkerReport>,
+    worker: Option<&'a StatusResponse>,
     error: &Failure,
 ) -> (StatusJson<'a>, String) {
     let fields = StatusJson {
@@ -313,8 +313,8 @@ fn on_server(sink: &remote::ServedSink, arguments: &Arguments) -> Result<(), Fai
     loop {
         let report = sink.report()?;
         let worker = &report.status;
-        let stale = &report.fields["stale"];
-        let verified = report.last_verification(&audience);
+        let stale = &json!(report.stale);
+        let verified = report.last_verification_for(&audience);
         // A sink whose files are refused has a status, but its dead letters cannot be located.
         let letters = sink.dead_letters().map(|letters| letters.len());
         let fields = StatusJson {
@@ -322,10 +322,10 @@ fn on_server(sink: &remote::ServedSink, arguments: &Arguments) -> Result<(), Fai
             frontier: worker.frontier.map(|frontier| frontier.to_string()),
             lag_ms: worker.lag_ms,
             history_left_ms: worker.history_left_ms,
-            last_gap: Option::deserialize(&report.fields["last_gap"]).unwrap_or_default(),
+            last_gap: json!(report.last_gap),
             epoch: worker.epoch,
             dead_letters: letters.as_ref().ok().copied(),
-            is_view_missing: Some(report.evidence.facts.lacks_view),
+            is_view_missing: Some(report.parts.evidence.facts.lacks_view),
             stale: stale.clone(),
             last_verification: verified.clone(),
             worker: Some(worker),
@@ -347,8 +347,9 @@ fn on_server(sink: &remote::ServedSink, arguments: &Arguments) -> Result<(), Fai
         let source = Some(worker.objects.join(", ")).filter(|objects| !objects.is_empty());
         let route = Route {
             source: source.unwrap_or("its views".into()),
-            target: report.fields["target"]
-                .as_str()
+            target: report
+                .target
+                .as_deref()
                 .unwrap_or("a target that the server has not reported")
                 .into(),
         };
@@ -373,12 +374,9 @@ fn verified_row(last: &LastVerification) -> (&'static str, String) {
     ("verified", format!("{time}: {}", one_line(&last.text)))
 }
 
-fn worker_rows(report: &WorkerReport, audience: &Audience) -> Vec<(&'static str, String)> {
+fn worker_rows(report: &StatusResponse, audience: &Audience) -> Vec<(&'static str, String)> {
     let worker = &report.status;
-    let mut text = match report.fields["process"].as_str() {
-        Some(process) => format!("in the process {process}"),
-        None => worker.state.clone(),
-    };
+    let mut text = format!("in the process {}", report.process);
     text.extend(report.standby_note().map(|note| format!(", which {note}")));
     text.extend(
         worker

@@ -1,12 +1,12 @@
 //! `mz-wasm-sink sinks`.
 
 use comfy_table::CellAlignment;
-use mz_sink_admin::Status;
 use mz_sink_admin::health::Health;
+use mz_sink_admin::{Status, StatusResponse};
 use mz_sink_message::Audience;
 use mz_sink_runtime::Failure;
 
-use super::{ProcessArguments, WorkerReport, name};
+use super::{ProcessArguments, name};
 use crate::commands::runtime::block_on;
 use crate::format;
 use crate::output::{self, one_line};
@@ -32,7 +32,8 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
     let (sinks, unresponsive) = block_on(arguments.place.sinks())?;
     let rows = sinks.into_iter().map(|(_, report)| {
         let audience = arguments.place.selector(&name(&report.status)).audience();
-        let health = (report.evidence).health(&report.evidence.verdict(), &audience);
+        let evidence = &report.parts.evidence;
+        let health = evidence.health(&evidence.verdict(), &audience);
         let notes = notes(&report, &health, &audience);
         (report, health, notes)
     });
@@ -40,9 +41,9 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
     if arguments.json {
         let lines = rows.iter().map(|(report, health, _)| {
             let mut line = serde_json::json!(report.status);
-            for field in ["stale", "last_verification", "process"] {
-                line[field] = report.fields[field].clone();
-            }
+            line["stale"] = serde_json::json!(report.stale);
+            line["last_verification"] = serde_json::json!(report.last_verification);
+            line["process"] = serde_json::json!(report.process);
             line["health"] = serde_json::json!(health);
             line.to_string() + "\n"
         });
@@ -58,13 +59,13 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
 }
 
 /// The lines below a sink's row.
-fn notes(report: &WorkerReport, health: &Health, audience: &Audience) -> Vec<String> {
+fn notes(report: &StatusResponse, health: &Health, audience: &Audience) -> Vec<String> {
     let mut notes = Vec::from_iter(
         report
             .standby_note()
             .map(|note| format!("standby: it {note}")),
     );
-    let reason = if health.state != "running" || report.evidence.is_throttled {
+    let reason = if health.state != "running" || report.parts.evidence.is_throttled {
         Some(&health.reason)
     } else {
         None
@@ -86,8 +87,8 @@ fn notes(report: &WorkerReport, health: &Health, audience: &Audience) -> Vec<Str
         notes.extend(problem.help.iter().map(|help| format!("help: {help}")));
     }
     // A bad result is a warning above, and a standby's result may be outdated.
-    let facts = &report.evidence.facts;
-    if let Some(last) = report.last_verification(audience)
+    let facts = &report.parts.evidence.facts;
+    if let Some(last) = report.last_verification_for(audience)
         && !(health.is_standby || facts.differences > 0 || facts.is_unverified)
     {
         notes.push(format!(
@@ -125,7 +126,7 @@ fn wrapped(text: &str) -> String {
     lines
 }
 
-fn table(sinks: &[(Status, &str, Vec<String>)]) -> String {
+fn table(sinks: &[(Status, String, Vec<String>)]) -> String {
     let short = |millis: Option<u64>| millis.map_or("-".into(), format::span);
     // The padding sets minimum widths, so that columns stay put between invocations.
     let mut table = format::table([["SINK", "STATE      ", " BEHIND", "   COMMITTED", "HISTORY"]]);
@@ -144,7 +145,7 @@ fn table(sinks: &[(Status, &str, Vec<String>)]) -> String {
         }
         table.add_row([
             shown,
-            (*state).into(),
+            state.clone(),
             short(sink.lag_ms),
             sink.changes_committed.to_string(),
             history,
@@ -162,35 +163,53 @@ fn table(sinks: &[(Status, &str, Vec<String>)]) -> String {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
-    use super::*;
+    use std::time::Duration;
+
     use mz_sink_admin::Record;
+    use mz_sink_health::verdict::Process;
+    use mz_sink_health::{Activity, StuckReason};
+    use mz_sink_message::Message;
+
+    use super::*;
 
     #[test]
     fn columns_are_aligned() {
         let sink = Status::of(&Record::new("acme/a".parse().unwrap(), "i".into(), false));
         assert_eq!(
-            table(&[(sink, "behind", Vec::new())]),
+            table(&[(sink, "behind".into(), Vec::new())]),
             "SINK    STATE         BEHIND     COMMITTED  HISTORY\n\
              acme/a  behind             -             0        -\n"
         );
     }
 
-    #[test]
-    fn the_reason_for_a_retry_does_not_repeat_its_code() {
-        let mut sink = Status::of(&Record::new("acme/a".parse().unwrap(), "i".into(), false));
-        sink.state = "running".into();
-        sink.failures = 1;
-        sink.last_error = Some(mz_sink_admin::Failure {
+    /// The response for a running sink whose last attempt has failed with `error`.
+    fn retrying(name: &str, error: &str) -> StatusResponse {
+        let mut report = StatusResponse::of(&Record::new(name.parse().unwrap(), "i".into(), false));
+        report.status.last_error = Some(mz_sink_admin::Failure {
             code: "sink-retryable".into(),
-            text: "the server is busy".into(),
+            text: error.into(),
             ago_ms: 1,
         });
-        let report = WorkerReport::try_from(serde_json::json!(sink)).unwrap();
-        let evidence = &report.evidence;
+        report.parts.code = "sink-retryable".into();
+        let evidence = &mut report.parts.evidence;
+        evidence.facts.process = Process::Reports(Activity::Running);
+        evidence.facts.is_retrying = true;
+        evidence.error = Some(Message::new(error));
+        evidence.is_error_current = true;
+        report
+    }
+
+    fn notes_of(report: &StatusResponse) -> Vec<String> {
+        let evidence = &report.parts.evidence;
         let audience = Audience::default();
         let health = evidence.health(&evidence.verdict(), &audience);
+        notes(report, &health, &audience)
+    }
+
+    #[test]
+    fn the_reason_for_a_retry_does_not_repeat_its_code() {
         assert_eq!(
-            notes(&report, &health, &audience)[0],
+            notes_of(&retrying("acme/a", "the server is busy"))[0],
             "retrying: the last attempt failed: the server is busy"
         );
     }
@@ -198,27 +217,16 @@ mod tests {
     #[test]
     fn the_table_fits_a_terminal_with_80_columns() {
         let long = format!("{}/{}", "t".repeat(63), "s".repeat(63));
-        let mut sink = Status::of(&Record::new(long.parse().unwrap(), "i".into(), false));
-        sink.state = "running".into();
-        sink.changes_committed = 999_999_999_999;
-        sink.last_error = Some(mz_sink_admin::Failure {
-            code: "sink-retryable".into(),
-            text: "the server says again and again that it cannot ".repeat(5),
-            ago_ms: 1,
-        });
-        sink.stuck = Some(mz_sink_health::StuckReason::Failing.into());
+        let error = "the server says again and again that it cannot ".repeat(5);
+        let mut report = retrying(&long, &error);
+        report.status.changes_committed = 999_999_999_999;
+        report.parts.evidence.facts.stuck = Some(StuckReason::Failing);
         for millis in [0, 59_999, 3_599_999, 359_999_999, 3_600_000_000] {
-            sink.lag_ms = Some(millis);
-            sink.history_left_ms = Some(millis as i64);
-            let report = WorkerReport::try_from(serde_json::json!(sink)).unwrap();
-            let evidence = &report.evidence;
-            let audience = Audience::default();
-            let notes = notes(
-                &report,
-                &evidence.health(&evidence.verdict(), &audience),
-                &audience,
-            );
-            for line in table(&[(sink.clone(), "degraded", notes)]).lines() {
+            report.status.lag_ms = Some(millis);
+            report.status.history_left_ms = Some(millis as i64);
+            report.parts.evidence.facts.lag = Some(Duration::from_millis(millis));
+            let row = (report.status.clone(), "degraded".into(), notes_of(&report));
+            for line in table(&[row]).lines() {
                 assert!(line.chars().count() <= 80, "{line}");
             }
         }

@@ -100,23 +100,17 @@ fn show(line: &str, arguments: &Arguments) -> Result<(), Failure> {
             output::tell(&format!("lines skipped: {}", data.trim()));
             return Ok(());
         }
-        Ok(line) => text(line, fields.get("parts"), &arguments.place),
+        Ok(line) => text(line, &fields["parts"], &arguments.place),
         Err(_) => format!("lines skipped: {}", data.trim()),
     };
     output::print(&format!("{}\n", one_line(&text)))
 }
 
 /// The commands in a sink's line get the arguments that select the sink and its process.
-#[allow(clippy::disallowed_methods, reason = "an older server")]
-fn text(line: Line, parts: Option<&Value>, place: &ProcessArguments) -> String {
+fn text(line: Line, parts: &Value, place: &ProcessArguments) -> String {
     let text = match line.sink {
         Some(sink) => {
-            let message = match parts {
-                Some(parts) => {
-                    Message::deserialize(parts).unwrap_or_else(|_| Message::new(&line.text))
-                }
-                None => Message::from_server("", &line.text),
-            };
+            let message = Message::deserialize(parts).unwrap_or_else(|_| Message::new(&line.text));
             format!(
                 "{sink}: {}",
                 message.text(&place.selector(&sink).audience())
@@ -144,13 +138,15 @@ mod tests {
             time: 0,
             level: "warn".into(),
             sink: Some("a/s".into()),
-            text: "it failed; run `mz-wasm-sink pause` and `mz-wasm-sink resume a/s`".into(),
+            text: "it failed; run `mz-wasm-sink pause`".into(),
         };
-        assert!(text(line.clone(), Some(&Value::Null), &place).ends_with(&line.text));
+        let message =
+            Message::new("it failed").advise_with("run {}", [mz_sink_message::command("pause")]);
+        assert!(text(line.clone(), &Value::Null, &place).ends_with(&line.text));
         assert_eq!(
-            text(line, None, &place),
+            text(line, &serde_json::json!(message), &place),
             "1970-01-01T00:00:00.000Z WARN  a/s: it failed; run `mz-wasm-sink pause a/s --server \
-             https://h` and `mz-wasm-sink resume a/s --server https://h`"
+             https://h`"
         );
     }
 }

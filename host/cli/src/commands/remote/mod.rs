@@ -7,17 +7,15 @@ pub mod deploy;
 pub mod list;
 pub mod logs;
 mod recover;
-mod report;
 
 pub use client::part;
 pub use recover::ServedSink;
-pub use report::WorkerReport;
 
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use mz_sink_admin::Status;
+use mz_sink_admin::{Status, StatusResponse};
 use mz_sink_message::shell_word;
 use mz_sink_runtime::{ComponentPlace, Failure};
 use mz_sink_supervisor::locate;
@@ -35,7 +33,7 @@ const CA_FILE_VARIABLE: &str = "MZ_WASM_SINK_CA_FILE";
 const STANDING_BY: &str = "standing-by";
 
 /// The sinks of one process, or the reason why it has not listed them.
-type Reports = Result<Vec<WorkerReport>, Failure>;
+type Reports = Result<Vec<StatusResponse>, Failure>;
 
 /// Which processes are asked.
 #[derive(Default, Args)]
@@ -145,7 +143,7 @@ impl ProcessArguments {
     fn processes(&self) -> Result<Vec<Process>, Failure> {
         if let Some(url) = self.address() {
             let token = std::env::var(&self.token_env).ok();
-            let token = token.map(|token| token.trim_start_matches('\u{feff}').to_owned());
+            let token = token.map(|token| mz_sink_files::without_bom(&token).to_owned());
             if token.is_some() && self.is_plaintext() {
                 output::tell("warning: the token is sent unencrypted; use https://");
             }
@@ -165,7 +163,7 @@ impl ProcessArguments {
     }
 
     /// All sinks, each with its process, and the error of a local process that does not respond.
-    async fn sinks(&self) -> Result<(Vec<(Process, WorkerReport)>, Option<Failure>), Failure> {
+    async fn sinks(&self) -> Result<(Vec<(Process, StatusResponse)>, Option<Failure>), Failure> {
         let mut sinks = Vec::new();
         let mut unresponsive = None;
         for (process, response) in self.reports().await? {
@@ -230,14 +228,13 @@ pub async fn worker_report(
     sink_id: &str,
     target: &str,
     socket: Option<PathBuf>,
-) -> Option<WorkerReport> {
+) -> Option<StatusResponse> {
     let place = ProcessArguments { socket, ..here() };
     let reports = place.reports().await.ok()?.into_iter();
     let sinks = reports.flat_map(|(_, sinks)| sinks.unwrap_or_default());
-    let own = sinks.filter(|WorkerReport { status, fields, .. }| {
-        let has_target = fields["target"]
-            .as_str()
-            .is_none_or(|other| other == target);
+    let own = sinks.filter(|report| {
+        let status = &report.status;
+        let has_target = report.target.as_ref().is_none_or(|other| other == target);
         status.sink_id == sink_id && (has_target || status.tenant != "run")
     });
     // A worker that was fenced may not have noticed yet.

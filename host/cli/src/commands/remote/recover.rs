@@ -1,7 +1,7 @@
 //! Requests about one sink on a server.
 
 use mz_sink_admin::recovery::DeadLetterSummary;
-use mz_sink_admin::{Problem, Status, TokenInfo};
+use mz_sink_admin::{Problem, Status, StatusResponse, TokenInfo};
 use mz_sink_runtime::Failure;
 use mz_sink_runtime::last_failure::LastFailure;
 use reqwest::{Method, RequestBuilder};
@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use super::advice::Selector;
 use super::client::{Process, part, refusal};
-use super::{ProcessArguments, WorkerReport, here};
+use super::{ProcessArguments, here};
 use crate::commands::runtime::block_on;
 use crate::output::one_line;
 
@@ -132,7 +132,7 @@ impl ServedSink {
     ///
     /// # Errors
     /// As [`Self::status`].
-    pub fn report(&self) -> Result<WorkerReport, Failure> {
+    pub fn report(&self) -> Result<StatusResponse, Failure> {
         block_on(self.process.get(&self.path)).map_err(|failure| {
             if failure.code() != "unknown-sink" {
                 return failure;

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use mz_sink_admin::LastVerification;
+use mz_sink_admin::StatusResponse;
 use mz_sink_core::catalog::CatalogError;
 use mz_sink_core::checkpoint::Checkpoint;
 use mz_sink_core::dead_letter::Entry;
@@ -25,7 +26,6 @@ use super::{verified_row, worker_rows};
 use crate::commands::operate::locations::Locations;
 use crate::commands::operate::stale::{self, StaleCheck};
 use crate::commands::operate::{table, time};
-use crate::commands::remote::WorkerReport;
 use crate::format::duration;
 use crate::output::{self, one_line};
 use crate::reader;
@@ -57,7 +57,7 @@ pub(super) struct Details<'a> {
     /// How many rows of an unfinished batch are delivered, and how many it has.
     delivered: Option<(u64, u64)>,
     /// The report of the process that runs the sink, if it is on this machine.
-    worker: Option<&'a WorkerReport>,
+    worker: Option<&'a StatusResponse>,
 }
 
 fn missing_view(error: &CatalogError) -> Message {
@@ -72,7 +72,7 @@ fn missing_view(error: &CatalogError) -> Message {
 impl<'a> Details<'a> {
     pub(super) async fn read(
         deployment: &Deployment,
-        worker: Option<&'a WorkerReport>,
+        worker: Option<&'a StatusResponse>,
         stale_check: &mut StaleCheck,
         counts_rows: bool,
     ) -> Result<Self, Failure> {
@@ -198,7 +198,7 @@ impl<'a> Details<'a> {
         })
     }
 
-    fn set_worker(&mut self, worker: Option<&'a WorkerReport>) {
+    fn set_worker(&mut self, worker: Option<&'a StatusResponse>) {
         let writer = worker
             .map(|report| &report.status)
             .filter(|worker| worker.is_ready && worker.epoch == self.position.epoch);
@@ -345,7 +345,7 @@ impl<'a> Details<'a> {
             history_left_ms: self.history_left_ms.and_then(|ms| i64::try_from(ms).ok()),
             unfinished_batch: (self.delivered)
                 .map(|(delivered, rows)| UnfinishedBatch { delivered, rows }),
-            last_gap: found.and_then(Gap::last),
+            last_gap: serde_json::json!(found.and_then(Gap::last)),
             epoch: found.map(|found| found.epoch),
             generation: found.map(|found| found.generation),
             component: found.map(|found| &*found.component),

@@ -8,6 +8,7 @@ mod tests;
 
 use std::time::{Duration, UNIX_EPOCH};
 
+use mz_sink_admin::StatusResponse;
 use mz_sink_admin::health::{Evidence, Health};
 use mz_sink_compare::verification::Verification;
 use mz_sink_core::types::CLOSED;
@@ -19,7 +20,6 @@ use mz_sink_runtime::last_run::{LastRun, RunOutcome};
 use mz_sink_runtime::route::Route;
 use serde_json::{Value, json};
 
-use crate::commands::remote::WorkerReport;
 use crate::format::span;
 use crate::output::{self, one_line};
 
@@ -50,7 +50,7 @@ pub(super) struct Position {
 
 /// Everything that is known about a sink. Times are in milliseconds since the Unix epoch.
 pub(super) struct Sources<'a> {
-    worker: Option<&'a WorkerReport>,
+    worker: Option<&'a StatusResponse>,
     pub(super) last_run: Option<LastRun>,
     pub(super) position: Option<Position>,
     /// Why there is no position.
@@ -68,7 +68,7 @@ pub(super) struct Headline {
 
 impl<'a> Sources<'a> {
     pub(super) fn new(
-        worker: Option<&'a WorkerReport>,
+        worker: Option<&'a StatusResponse>,
         last_run: Option<LastRun>,
         max_lag: Duration,
     ) -> Self {
@@ -86,7 +86,7 @@ impl<'a> Sources<'a> {
         let (mut evidence, entered) = match self.worker {
             Some(report) => {
                 let entered = self.now.saturating_sub(report.status.state_for_ms);
-                (report.evidence.clone(), Some(entered))
+                (report.parts.evidence.clone(), Some(entered))
             }
             None => self.without_worker(audience),
         };

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use mz_sink_admin::health::Health;
 use mz_sink_admin::{LastVerification, Status};
-use mz_sink_core::ledger::Gap;
 use serde::Serialize;
 use serde_json::Value;
 
@@ -23,7 +22,7 @@ pub(super) struct StatusJson<'a> {
     pub(super) history_margin_ms: Option<i64>,
     pub(super) history_left_ms: Option<i64>,
     pub(super) unfinished_batch: Option<UnfinishedBatch>,
-    pub(super) last_gap: Option<Gap>,
+    pub(super) last_gap: Value,
     pub(super) epoch: Option<u64>,
     pub(super) generation: Option<u64>,
     pub(super) component: Option<&'a str>,

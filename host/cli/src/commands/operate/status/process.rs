@@ -2,10 +2,11 @@
 
 use std::path::PathBuf;
 
+use mz_sink_admin::StatusResponse;
 use mz_sink_health::verdict::Process;
 use mz_sink_runtime::last_run::LastRun;
 
-use crate::commands::remote::{self, WorkerReport};
+use crate::commands::remote;
 
 /// Returns the report of the sink's worker on this machine, and the current version of `run`.
 ///
@@ -16,9 +17,9 @@ pub(super) async fn observe(
     target: &str,
     socket: Option<PathBuf>,
     run: Option<LastRun>,
-) -> (Option<WorkerReport>, Option<LastRun>) {
+) -> (Option<StatusResponse>, Option<LastRun>) {
     let mut worker = remote::worker_report(sink_id, target, socket).await;
-    let is_active = (worker.as_ref()).is_some_and(|report| !report.evidence.is_standby);
+    let is_active = (worker.as_ref()).is_some_and(|report| !report.parts.evidence.is_standby);
     if is_active {
         return (worker, run);
     }
@@ -31,8 +32,8 @@ pub(super) async fn observe(
         .filter(|worker| worker.status.epoch < run.epoch)
     {
         match run.process() {
-            Process::Unresponsive => standby.evidence.facts.process = Process::Unresponsive,
-            Process::Killed => standby.evidence.facts.process = Process::Exited,
+            Process::Unresponsive => standby.parts.evidence.facts.process = Process::Unresponsive,
+            Process::Killed => standby.parts.evidence.facts.process = Process::Exited,
             _ => {}
         }
     }

@@ -1,4 +1,4 @@
-use mz_sink_admin::{Record, Status};
+use mz_sink_admin::Record;
 
 use super::*;
 
@@ -15,35 +15,37 @@ fn expect(mut facts: Sources, start: &str, reason: &str, is_healthy: bool) {
 }
 
 #[test]
-fn the_report_of_an_older_server_decides_the_state() {
-    let error = |code| json!({ "code": code, "text": "it broke; fix it", "ago_ms": 1 });
-    let stuck = |code| json!({ "code": code, "text": "" });
+fn the_report_of_a_worker_decides_the_state() {
+    let reports = |activity| json!({ "reports": activity });
+    let late = json!(Duration::from_secs(90));
+    let error = json!(Message::new("it broke").advise("fix it"));
+    // Each case changes the facts, and then the rest of the evidence.
     #[rustfmt::skip]
     let cases = [
-        (json!({ "last_error": error("past") }), "running", "within 0.5s", true),
-        (json!({ "lag_ms": 90_000, "memory_bytes": 1 }), "behind for 1m30s", "waiting for the target", false),
-        (json!({ "lag_ms": 90_000, "stale": { "text": "s is paused" } }), "behind", "s is paused", false),
-        (json!({ "state": "snapshot", "lag_ms": null, "is_throttled": true }), "behind", "throttled", false),
-        (json!({ "state": "snapshot", "lag_ms": null, "snapshot_rows": 1, "snapshot_total_rows": 2 }), "behind", "50%", false),
-        (json!({ "failures": 1, "last_error": error("c") }), "behind", "the last attempt failed: it broke", true),
-        (json!({ "last_error": error("object-dropped") }), "stuck", "it broke", false),
-        (json!({ "lag_ms": 0, "last_error": error("object-dropped") }), "running", "up to date", true),
-        (json!({ "stuck": stuck("failing"), "last_error": error("c") }), "stuck", "it broke", false),
-        (json!({ "stuck": stuck("slow"), "last_error": error("past") }), "stuck", "committed nothing", false),
-        (json!({ "state": "paused", "stuck": stuck("history-lost") }), "stuck", "is lost", false),
-        (json!({ "state": "failed", "stuck": stuck("failed"), "last_error": error("c") }), "failed", "it broke", false),
-        (json!({ "state": "finished" }), "stopped", "has ended", true),
-        (json!({ "state": "standing-by", "lag_ms": null }), "behind", "nothing is committed", false),
+        (json!({}), json!({ "error": error }), "running", "within 0.5s", true),
+        (json!({ "lag": late }), json!({ "has_pending_changes": true }), "behind for 1m30s", "waiting for the target", false),
+        (json!({ "lag": late, "is_stale": true }), json!({ "stale": "s is paused" }), "behind", "s is paused", false),
+        (json!({ "process": reports("snapshot"), "lag": null }), json!({ "is_throttled": true }), "behind", "throttled", false),
+        (json!({ "process": reports("snapshot"), "lag": null }), json!({ "load": [1, 2] }), "behind", "50%", false),
+        (json!({ "is_retrying": true }), json!({ "error": error, "is_error_current": true }), "behind", "the last attempt failed: it broke", true),
+        (json!({ "lacks_view": true }), json!({ "error": error }), "stuck", "it broke", false),
+        (json!({ "stuck": "failing" }), json!({ "error": error }), "stuck", "it broke", false),
+        (json!({ "stuck": "slow" }), json!({}), "stuck", "committed nothing", false),
+        (json!({ "process": reports("paused"), "stuck": "history-lost" }), json!({}), "stuck", "is lost", false),
+        (json!({ "process": reports("failed"), "stuck": "failed" }), json!({ "error": error }), "failed", "it broke", false),
+        (json!({ "process": reports("finished") }), json!({}), "stopped", "has ended", true),
+        (json!({ "process": reports("standing-by"), "lag": null }), json!({ "is_standby": true }), "behind", "nothing is committed", false),
     ];
-    for (changes, start, reason, is_healthy) in cases {
-        let mut status = Status::of(&Record::new("a/s".parse().unwrap(), "s".into(), false));
-        status.state = "running".into();
-        status.lag_ms = Some(500);
-        let mut fields = json!(status);
-        for (name, value) in changes.as_object().unwrap() {
-            fields[name] = value.clone();
+    for (facts, mut evidence, start, reason, is_healthy) in cases {
+        evidence["facts"] =
+            json!({ "process": reports("running"), "lag": Duration::from_millis(500) });
+        for (name, value) in facts.as_object().unwrap() {
+            evidence["facts"][name] = value.clone();
         }
-        let report = WorkerReport::try_from(fields).unwrap();
+        let record = Record::new("a/s".parse().unwrap(), "s".into(), false);
+        let mut response = json!(StatusResponse::of(&record));
+        response["parts"]["evidence"] = evidence;
+        let report = serde_json::from_value(response).unwrap();
         expect(
             Sources::new(Some(&report), None, Duration::from_secs(60)),
             start,
