@@ -31,6 +31,21 @@ const PERSISTENT: [&str; 8] = [
 ];
 
 /// An error with a stable code, a message and an exit code.
+///
+/// # Examples
+///
+/// ```
+/// use mz_sink_runtime::{ComponentPlace, Failure, load};
+///
+/// fn should_restart(failure: &Failure) -> bool {
+///     !failure.is_fenced() && failure.is_transient()
+/// }
+///
+/// let component = ComponentPlace::File("builtin:postgres".into());
+/// let failure = load::config(&component, Some("missing.toml".as_ref())).unwrap_err();
+/// assert_eq!(failure.code(), "config");
+/// assert!(!should_restart(&failure));
+/// ```
 #[derive(Debug, thiserror::Error)]
 #[error("{text}")]
 pub struct Failure {
@@ -163,7 +178,8 @@ impl Failure {
         &self.message
     }
 
-    /// Returns whether a later restart may succeed without intervention.
+    /// Returns whether a later restart may succeed without intervention. Check
+    /// [`Self::is_fenced`] first.
     pub fn is_transient(&self) -> bool {
         match self.kind {
             Kind::Failed => !PERSISTENT.contains(&self.code.as_str()),
@@ -177,7 +193,8 @@ impl Failure {
         ["sink-permanent", "sink-limit"].contains(&self.code())
     }
 
-    /// Returns whether another worker has taken over the sink.
+    /// Returns whether another worker has taken over the sink. A restart would fence that worker
+    /// in turn.
     pub fn is_fenced(&self) -> bool {
         self.code == "fenced"
     }
@@ -187,7 +204,7 @@ impl Failure {
         &self.text
     }
 
-    /// Returns the stable, machine-readable error code.
+    /// Returns the stable, machine-readable error code. The manual's `error-codes.md` lists them.
     pub fn code(&self) -> &str {
         &self.code
     }

@@ -11,6 +11,9 @@
 //! ```no_run
 #![doc = include_str!("../examples/embed.rs")]
 //! ```
+//!
+//! Later releases keep the items of this example, [`Config::parse`], and the methods `code`,
+//! `is_transient` and `is_fenced` of [`Failure`]. Any other item may change.
 
 #![deny(clippy::print_stdout, clippy::print_stderr)]
 

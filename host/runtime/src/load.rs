@@ -37,7 +37,26 @@ pub fn config_of(component: &ComponentPlace) -> PathBuf {
     }
 }
 
-/// Reads the configuration from `given`, or from the default path that [`config_of`] returns.
+/// Reads the configuration from `given`, or else from the default path that [`config_of`] returns:
+/// `mz-wasm-sink.toml` beside a component's file. Settings that name environment variables get those
+/// of this process.
+///
+/// # Errors
+/// Returns a [`Failure`] with the code `config` if the file cannot be read or is invalid.
+///
+/// # Examples
+///
+/// ```
+/// use mz_sink_runtime::{ComponentPlace, load};
+///
+/// let folder = tempfile::tempdir()?;
+/// let settings = "sink_id = 'orders'\nmaterialize.url = 'postgres://mz'\nsource.object = 'orders'";
+/// std::fs::write(folder.path().join("mz-wasm-sink.toml"), settings)?;
+///
+/// let component = ComponentPlace::File(folder.path().join("sink.wasm"));
+/// let config = load::config(&component, None)?;
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 pub fn config(component: &ComponentPlace, given: Option<&Path>) -> Result<Config, Failure> {
     let path = given.map_or_else(|| config_of(component), Path::to_path_buf);
     Config::load(&path, |name| std::env::var(name).ok()).map_err(Failure::from)

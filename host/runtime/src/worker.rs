@@ -47,6 +47,9 @@ pub struct WorkerContext {
 }
 
 /// A sink that is ready to run.
+///
+/// Create it with [`Self::prepare`], keep [`Self::progress`] if you want its counters, and then await
+/// [`Self::run`]. The [crate's documentation](crate) has a complete program.
 pub struct Worker {
     deployment: Deployment,
     context: WorkerContext,
@@ -176,7 +179,8 @@ impl Worker {
     /// Runs until the stream ends, an error occurs, or `shutdown` becomes true.
     ///
     /// # Errors
-    /// Returns the error that ended the session.
+    /// Returns the error that ended the session. Temporary errors are first retried as `[retry]`
+    /// says. To restart the sink, prepare another worker.
     // Boxed, because every crate that awaits an `async fn` compiles its own copy of the data path.
     #[inline(never)]
     pub fn run(

@@ -27,7 +27,8 @@ pub struct DirectorySource {
 }
 
 impl DirectorySource {
-    /// Creates the source without accessing the directory.
+    /// Creates the source without accessing the directory. If the directory cannot be read at first,
+    /// [`supervise`](crate::supervise) returns that error.
     pub fn new(path: impl Into<PathBuf>) -> Self {
         Self {
             path: path.into(),

@@ -8,7 +8,14 @@
 //!
 //! Each sink starts, fails, restarts and is replaced independently of the others. Call [`supervise`]
 //! with a [`DirectorySource`] or your own [`DesiredStateSource`], after
-//! [`mz_sink_runtime::compile_if_requested`]. This crate does not print or handle signals.
+//! [`compile_if_requested`]. This crate does not print or handle signals.
+//!
+//! ```no_run
+#![doc = include_str!("../examples/embed_many.rs")]
+//! ```
+//!
+//! Later releases keep the items above, [`SupervisorOptions::default`], and the items in the example
+//! of [`DesiredStateSource`]. Any other item may change.
 
 #![deny(clippy::print_stdout, clippy::print_stderr)]
 
@@ -54,7 +61,9 @@ pub use admin::tokens as admin_tokens;
 pub use directory::{DirectorySource, read_directory};
 pub use launches::Launch;
 pub use monitor::{HealthPublisher, published};
+pub use mz_sink_config::tenants::{Documents, Listing, Serve, SinkName};
 pub use mz_sink_message::Form;
+pub use mz_sink_runtime::{Failure, compile_if_requested};
 pub use reconcile::{STOP_WITHIN, SupervisorOptions, supervise};
 pub use resources::component_runtime;
 pub use sessions::watch_connections;

@@ -32,7 +32,8 @@ use crate::source::DesiredStateSource;
 /// How long all sinks together may take to stop.
 pub const STOP_WITHIN: Duration = Duration::from_secs(60);
 
-/// Settings of [`supervise`] that are not part of the desired state.
+/// Settings of [`supervise`] that are not part of the desired state. The default runs every sink, on
+/// the current Tokio runtime.
 #[derive(Default)]
 pub struct SupervisorOptions {
     /// The subset of sinks to run.
@@ -49,6 +50,8 @@ pub struct SupervisorOptions {
 }
 
 /// Runs the sinks that `source` describes until `shutdown` becomes true or its sender is dropped.
+/// A sink that fails is restarted or reported, and does not end the call. The crate's documentation
+/// has a complete program.
 ///
 /// # Errors
 /// Returns an error if the first read fails, the process settings are unusable, or a sink does not

@@ -13,7 +13,50 @@ use tokio::sync::Notify;
 ///
 /// The supervisor applies a change once two consecutive reads agree on it, so a source need not
 /// update atomically. Either future may be dropped before it completes. A source without files
-/// builds its listing from [`Documents`](mz_sink_config::tenants::Documents).
+/// builds its listing from [`Documents`](crate::Documents).
+///
+/// # Examples
+///
+/// ```
+/// use std::fmt;
+/// use std::path::Path;
+/// use std::time::Duration;
+///
+/// use mz_sink_supervisor::{DesiredStateSource, Documents, Failure, Listing, Serve, SinkName};
+///
+/// struct Database;
+///
+/// impl fmt::Display for Database {
+///     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+///         f.write_str("the database of sinks")
+///     }
+/// }
+///
+/// impl DesiredStateSource for Database {
+///     async fn read(&mut self, running: Option<&Serve>) -> Result<Listing, Failure> {
+///         // A real source queries these, and returns `Failure::failed(code, error)` if it cannot.
+///         let tenant = "objects = ['materialize.acme.*']\nmaterialize.url = 'postgres://acme@mz'";
+///         let sink = "component.file = 'builtin:webhook'\nsource.object = 'materialize.acme.orders'";
+///         let name = SinkName { tenant: "acme".into(), sink: "orders".into() };
+///
+///         let mut documents = Documents::default();
+///         documents.tenants.insert("acme".into(), tenant.into());
+///         documents.sinks.insert(name, sink.into());
+///         let serve = running.cloned().unwrap_or_default();
+///         let root = Path::new("/var/lib/sinks");
+///         Ok(documents.listing(root, serve, |name| std::env::var(name).ok()))
+///     }
+///
+///     async fn changed(&mut self) {
+///         tokio::time::sleep(Duration::from_secs(5)).await;
+///     }
+/// }
+///
+/// # tokio::runtime::Runtime::new().unwrap().block_on(async {
+/// let listing = Database.read(None).await.unwrap();
+/// # assert!(matches!(Vec::from_iter(listing.sinks.values())[..], [Ok(_)]));
+/// # });
+/// ```
 pub trait DesiredStateSource: Display {
     /// Returns the complete desired state. `running` holds the process settings in effect, which
     /// cannot change after the first read.

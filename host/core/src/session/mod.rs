@@ -18,6 +18,30 @@
 //! then returns [`Command::Stop`]. A shutdown also waits for that write, but only up to a deadline.
 //! Reading continues during a write, so that the server never buffers for a slow target. Batches
 //! pass from the reader to the writer only through `Session::pump`.
+//!
+//! # Examples
+//!
+//! ```
+//! use std::time::Duration;
+//!
+//! use mz_sink_core::session::{Command, Event, Session, SessionConfig, SourceCommand, ViewConfig};
+//! use mz_sink_core::types::Envelope;
+//!
+//! let view = ViewConfig { object: "orders".into(), name: None, key: vec!["id".into()] };
+//! let config = SessionConfig::new("sink".into(), "digest".into(), vec![view], Envelope::Upsert);
+//! let seed = 7; // Random in a real worker.
+//! let mut session = Session::new(config, seed);
+//!
+//! // The session asks its driver to connect to Materialize.
+//! session.start(Duration::ZERO);
+//! let first = session.poll_command();
+//! assert!(matches!(first, Some(Command::Source { command: SourceCommand::Connect, .. })));
+//!
+//! // No write is in flight, so a shutdown ends the session at once.
+//! session.handle(Duration::from_secs(1), Event::Shutdown);
+//! let last = std::iter::from_fn(|| session.poll_command()).last();
+//! assert!(matches!(last, Some(Command::Stop(_))));
+//! ```
 
 mod command;
 pub(crate) mod config;

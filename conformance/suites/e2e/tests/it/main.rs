@@ -56,6 +56,7 @@ mod source;
 mod stale_workers;
 mod stock;
 mod subscribe;
+mod supported_api;
 mod tail;
 mod takeover;
 mod turbopuffer_account;

@@ -274,7 +274,7 @@ fn the_guide_shows_the_sources_of_the_examples() {
         + &read("guest-sdk/python/README.md")
         + &read("guest-sdk/rust/README.md");
     let excerpts: Vec<_> = page.split("<!-- ").skip(1).collect();
-    assert_eq!(excerpts.len(), 4);
+    assert_eq!(excerpts.len(), 5);
     for excerpt in excerpts {
         let path = before(excerpt, " -->");
         let (_, code) = blocks(excerpt).next().unwrap();
