@@ -106,7 +106,7 @@ pub async fn measure(arguments: &Arguments) -> Result<()> {
     let mut runs = Vec::new();
     for _ in 0..arguments.rounds {
         let with = changes(&arguments.built, rows, "resync").await?;
-        runs.push((with, changes(&arguments.built, rows, "stall").await?.0));
+        runs.push((with, changes(&arguments.built, rows, "stop").await?.0));
     }
     let ((with, bytes), without) = median_of(runs, |((with, _), without)| with / without);
     println!(

@@ -42,7 +42,7 @@ pub(super) fn check(config: &Config) -> Result<(), Wrong> {
         return wrong("materialize.password_file", message);
     }
     check_url_lengths(config)?;
-    config.source_section.check_query()?;
+    config.source.check_query()?;
     check_source(&config.source)?;
     check_amounts(config)?;
     config.limits.check()?;
@@ -61,7 +61,7 @@ pub(super) fn check(config: &Config) -> Result<(), Wrong> {
     };
     check_store("checkpoint.store", config.checkpoint.connection())?;
     check_store("ledger.store", config.ledger.connection())?;
-    if let Some(store) = &config.dead_letter_store {
+    if let Some(store) = &config.dead_letter.store {
         if config.dead_letter.path.is_some() {
             let message = "conflicts with dead_letter.path; keep one of them";
             return wrong("dead_letter.store", message);
@@ -97,8 +97,12 @@ fn check_secrets(config: &Config) -> Result<(), Wrong> {
         let checked = secrets::check_of_host(secret, &config.secret_sources);
         checked.map_err(|message| (field, message))?;
     }
-    let of_keys = config.signing.iter().map(|(name, key)| (name, &key.hosts));
-    let identities = config.identity_rules.iter();
+    let of_keys = config
+        .signing
+        .keys
+        .iter()
+        .map(|(name, key)| (name, &key.hosts));
+    let identities = config.signing.identities.iter();
     for (name, hosts) in of_keys.chain(identities.map(|(name, identity)| (name, &identity.hosts))) {
         check_hosts(&format!("signing.{name}.hosts"), hosts, config)?;
     }
@@ -118,7 +122,7 @@ fn check_secrets(config: &Config) -> Result<(), Wrong> {
 /// then pass as one of the other. Those of AWS name their region and service.
 fn check_shared_keys(config: &Config) -> Result<(), Wrong> {
     let mut keys = BTreeMap::new();
-    for (name, rule) in &config.signing {
+    for (name, rule) in &config.signing.keys {
         let is_aws = matches!(rule.scheme, SigningScheme::AwsV4 { .. });
         match keys.insert(&rule.secret, (name, is_aws)) {
             Some((other, is_other_aws)) if !(is_aws && is_other_aws) => {
@@ -157,16 +161,17 @@ fn check_hosts(field: &str, hosts: &[String], config: &Config) -> Result<(), Wro
 }
 
 fn check_source(source: &Source) -> Result<(), Wrong> {
-    if source.object.is_some() && !source.views.is_empty() {
+    let is_single = source.object.is_some() || source.query.is_some();
+    if is_single && !source.views.is_empty() {
         let message = "conflicts with source.object; keep one of them";
         return wrong("source.views", message);
     }
-    if source.object.is_none() && source.views.is_empty() {
+    if !is_single && source.views.is_empty() {
         let message = "is missing; name a table, source, view or materialized view, or several in \
                        [[source.views]], or set source.query";
         return wrong("source.object", message);
     }
-    if source.object.is_none() && !(source.key.is_empty() && source.name.is_none()) {
+    if !is_single && !(source.key.is_empty() && source.name.is_none()) {
         let field = if source.key.is_empty() { "name" } else { "key" };
         let message = "applies only to source.object; move it into each entry of [[source.views]]";
         return wrong(&format!("source.{field}"), message);
@@ -178,9 +183,10 @@ fn check_source(source: &Source) -> Result<(), Wrong> {
         );
     }
     for (at, view) in source.views().iter().enumerate() {
-        let place = match source.object {
-            Some(_) => "source".to_owned(),
-            None => format!("source.views[{at}]"),
+        let place = if is_single {
+            "source".to_owned()
+        } else {
+            format!("source.views[{at}]")
         };
         check_view(&place, view)?;
     }
@@ -188,7 +194,7 @@ fn check_source(source: &Source) -> Result<(), Wrong> {
 }
 
 fn check_view(place: &str, view: &SourceView) -> Result<(), Wrong> {
-    if view.object.is_empty() {
+    if view.object.name() == Some("") {
         let message = "is empty; name a table, source, view or materialized view";
         return wrong(&format!("{place}.object"), message);
     }

@@ -16,8 +16,16 @@ const LEAST_COMPILE_MEMORY: u64 = 64 * MIB;
 
 /// The component itself.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-#[serde(default, deny_unknown_fields, expecting = "a table")]
+#[serde(
+    default,
+    deny_unknown_fields,
+    expecting = "a table, such as component.file = \"postgres\""
+)]
 pub struct Component {
+    /// A file or a built-in sink, as it is written. See [`crate::Config::named_component`].
+    pub(crate) file: Option<PathBuf>,
+    /// An image reference, as an alternative to `file`.
+    pub(crate) image: Option<String>,
     /// `sha256:` and 64 hex digits. Without it, any component runs.
     pub digest: Option<String>,
     /// The cache of compiled components. Default: a directory in the user's cache.
@@ -34,6 +42,8 @@ pub struct Component {
 impl Default for Component {
     fn default() -> Self {
         Self {
+            file: None,
+            image: None,
             digest: None,
             cache_dir: None,
             cache_size: GIB,
@@ -42,40 +52,9 @@ impl Default for Component {
     }
 }
 
-/// `[component]` as it is written: [`Component`], and which component to run.
-#[derive(Debug, Deserialize)]
-#[serde(
-    default,
-    deny_unknown_fields,
-    expecting = "a table, such as component.file = \"postgres\""
-)]
-pub(crate) struct ComponentSection {
-    pub file: Option<PathBuf>,
-    pub image: Option<String>,
-    pub digest: Option<String>,
-    pub cache_dir: Option<PathBuf>,
-    #[serde(deserialize_with = "bytes")]
-    pub cache_size: u64,
-    #[serde(skip)]
-    pub fetched_dir: Option<PathBuf>,
-}
-
-impl Default for ComponentSection {
-    fn default() -> Self {
-        Self {
-            file: None,
-            image: None,
-            digest: None,
-            cache_dir: None,
-            cache_size: Component::default().cache_size,
-            fetched_dir: None,
-        }
-    }
-}
-
-impl ComponentSection {
+impl Component {
     /// The component that the configuration `path` names. An error is about `image`.
-    pub fn place(&self, path: &Path) -> Result<Option<ComponentPlace>, String> {
+    pub(crate) fn place(&self, path: &Path) -> Result<Option<ComponentPlace>, String> {
         let directory = path.parent().unwrap_or(Path::new(""));
         Ok(match (&self.file, &self.image) {
             (Some(_), Some(_)) => {
@@ -90,17 +69,6 @@ impl ComponentSection {
             (None, Some(image)) => Some(ComponentPlace::Image(Image::parse(image)?)),
             (None, None) => None,
         })
-    }
-}
-
-impl From<ComponentSection> for Component {
-    fn from(section: ComponentSection) -> Self {
-        Self {
-            digest: section.digest,
-            cache_dir: section.cache_dir,
-            cache_size: section.cache_size,
-            fetched_dir: section.fetched_dir,
-        }
     }
 }
 

@@ -1,10 +1,10 @@
 //! Reads the secrets and passwords that a [`Config`] names.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use super::{
-    Config, ConfigError, FileVersion, IdentityRule, Materialize, PostgresConnection, Registry,
-    SecretSource, SecretValue, SigningScheme, postgres, secrets,
+    Config, ConfigError, FileVersion, Materialize, PostgresConnection, Registry, SecretSource,
+    SecretValue, SigningScheme, postgres, secrets,
 };
 
 impl Config {
@@ -85,7 +85,7 @@ impl Config {
             let password = it.password_secret.as_ref();
             add(format!("registries.{name}.password_secret"), password);
         }
-        for (name, rule) in &self.signing {
+        for (name, rule) in &self.signing.keys {
             add(format!("signing.{name}.secret"), Some(&rule.secret));
             if let SigningScheme::AwsV4 {
                 access_key_secret: id,
@@ -98,7 +98,7 @@ impl Config {
                 add(field, token.as_ref());
             }
         }
-        for (name, rule) in &self.identity_rules {
+        for (name, rule) in &self.signing.identities {
             add(format!("signing.{name}.identity.secret"), rule.secret());
         }
         let proxy = self.grants.proxy.as_ref();
@@ -160,11 +160,6 @@ impl Config {
         let variable = variable.and_then(|env| self.variables.0.get(env));
         let read = source.read(variable);
         read.map_err(|(field, message)| self.wrong(&postgres::secret_field(name, field), message))
-    }
-
-    /// The signing rules that have a cloud identity, by name. They are not in [`Self::signing`].
-    pub fn identity_rules(&self) -> &BTreeMap<String, IdentityRule> {
-        &self.identity_rules
     }
 
     /// Whether emulators replace the target, so that no real credentials are needed.

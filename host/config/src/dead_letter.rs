@@ -11,6 +11,8 @@ use serde::Deserialize;
 pub struct DeadLetter {
     /// A file of JSON lines. The default is beside the checkpoint file, or in the state directory.
     pub path: Option<PathBuf>,
+    /// The table that keeps them, instead of a file.
+    pub store: Option<DeadLetterStore>,
     /// Whether the log line names the key.
     pub log_key: bool,
 }
@@ -32,25 +34,6 @@ impl TryFrom<String> for DeadLetterStore {
                 connection: name.into(),
             }),
             _ => Err("not a valid dead-letter store; use \"postgres:NAME\""),
-        }
-    }
-}
-
-/// `[dead_letter]` as it is written. [`DeadLetter`] cannot gain fields, because callers construct
-/// it with struct literals.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default, deny_unknown_fields, expecting = "a table")]
-pub(crate) struct DeadLetterSection {
-    pub path: Option<PathBuf>,
-    pub store: Option<DeadLetterStore>,
-    pub log_key: bool,
-}
-
-impl From<DeadLetterSection> for DeadLetter {
-    fn from(section: DeadLetterSection) -> Self {
-        Self {
-            path: section.path,
-            log_key: section.log_key,
         }
     }
 }

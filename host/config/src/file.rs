@@ -6,25 +6,26 @@ use std::time::Duration;
 
 use bytesize::{GIB, MIB};
 use mz_sink_core::retry::RetryPolicy;
+use mz_sink_core::session::OnFailure;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::admin::Admin;
 use super::capabilities::CapabilitySections;
 use super::checkpoint::Checkpoint;
-use super::component::ComponentSection;
-use super::dead_letter::DeadLetterSection;
+use super::component::Component;
+use super::dead_letter::DeadLetter;
 use super::grants::Grants;
 use super::ledger::LedgerSettings;
 use super::limits::Limits;
-use super::materialize::MaterializeSection;
+use super::materialize::Materialize;
 use super::postgres::PostgresConnection;
 use super::registry::Registry;
 use super::secrets::SecretSource;
-use super::signing::SigningSection;
-use super::source::SourceSection;
+use super::signing::Signing;
+use super::source::Source;
 use super::target::TargetSection;
-use super::test::TestSection;
+use super::test::Test;
 use super::values::{bytes, duration};
 use super::verify::VerifySettings;
 
@@ -40,8 +41,8 @@ pub(super) struct File {
     pub(super) _version: Option<i64>,
     pub(super) sink_id: String,
     #[serde(default)]
-    pub(super) materialize: MaterializeSection,
-    pub(super) source: SourceSection,
+    pub(super) materialize: Materialize,
+    pub(super) source: Source,
     #[serde(default)]
     pub(super) commit: Commit,
     #[serde(default)]
@@ -53,7 +54,7 @@ pub(super) struct File {
     #[serde(default)]
     pub(super) target: TargetSection,
     #[serde(default)]
-    pub(super) dead_letter: DeadLetterSection,
+    pub(super) dead_letter: DeadLetter,
     #[serde(default)]
     pub(super) grants: Grants,
     #[serde(default)]
@@ -61,7 +62,7 @@ pub(super) struct File {
     #[serde(default)]
     pub(super) secrets: BTreeMap<String, SecretSource>,
     #[serde(default)]
-    pub(super) signing: SigningSection,
+    pub(super) signing: Signing,
     #[serde(default)]
     pub(super) postgres: BTreeMap<String, PostgresConnection>,
     #[serde(default)]
@@ -75,23 +76,11 @@ pub(super) struct File {
     #[serde(default)]
     pub(super) admin: Admin,
     #[serde(default)]
-    pub(super) component: ComponentSection,
+    pub(super) component: Component,
     #[serde(default)]
     pub(super) sink: toml::Table,
     #[serde(default)]
-    pub(super) test: TestSection,
-}
-
-/// What to do when all retries of a write have failed.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, JsonSchema)]
-#[serde(rename_all = "kebab-case")]
-pub enum WriteFailure {
-    /// Stop.
-    #[default]
-    #[serde(rename = "stop", alias = "stall")]
-    Stall,
-    /// Record the batch as dead letters, and continue with the next one.
-    Skip,
+    pub(super) test: Test,
 }
 
 /// When the sink commits.
@@ -173,8 +162,8 @@ pub struct Retry {
     #[schemars(with = "crate::json_schema::Duration")]
     pub reset_after: Duration,
     /// What to do when all retries of a write have failed.
-    #[schemars(schema_with = "crate::json_schema::variants::<WriteFailure>")]
-    pub on_failure: WriteFailure,
+    #[schemars(schema_with = "crate::json_schema::variants::<OnFailure>")]
+    pub on_failure: OnFailure,
 }
 
 impl Default for Retry {
@@ -184,7 +173,7 @@ impl Default for Retry {
             min_backoff: Duration::from_secs(1),
             max_backoff: Duration::from_secs(60),
             reset_after: Duration::from_secs(300),
-            on_failure: WriteFailure::Stall,
+            on_failure: OnFailure::Stall,
         }
     }
 }

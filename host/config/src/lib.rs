@@ -13,7 +13,6 @@ mod checkpoint;
 mod component;
 mod credentials;
 mod dead_letter;
-mod deprecated;
 mod document;
 mod error;
 mod expand;
@@ -58,20 +57,19 @@ pub use dead_letter::{DeadLetter, DeadLetterStore};
 pub use document::Document;
 pub use error::ConfigError;
 pub use error::closest;
-pub use file::{Buffer, Commit, Retry, WriteFailure};
-pub use grants::{GrantTls, Grants, HttpGrant, Proxy};
+pub use file::{Buffer, Commit, Retry};
+pub use grants::{Grants, HttpGrant, Proxy};
 pub use identity::{AwsIdentity, Cloud, GoogleIdentity, IdentityRule};
 pub use ledger::{LedgerSettings, LedgerStore};
 pub use limits::Limits;
 pub use materialize::Materialize;
 pub use postgres::PostgresConnection;
-pub use rate::HttpRate;
-pub use rate::RequestQuota;
+pub use rate::{HttpRate, RequestQuota, SinkRate};
 pub use registry::{ComponentPlace, Image, Registry};
 pub use secrets::from_file as password_from_file;
 pub use secrets::{FileVersion, SecretSource, SecretValue};
-pub use signing::{SigningRule, SigningScheme};
-pub use source::{HistoryLoss, KeyViolation, NewColumns, Source, SourceView};
+pub use signing::{Signing, SigningRule, SigningScheme};
+pub use source::{NewColumns, Source, SourceView};
 pub use test::{Emulator, Test};
 pub use url_length::{UrlError, parse_url};
 pub use values::{bytes as deserialize_size, duration as deserialize_duration, parse_duration};
@@ -123,14 +121,12 @@ pub struct Config {
     pub retry: Retry,
     /// Where rejected rows go.
     pub dead_letter: DeadLetter,
-    /// The table that keeps them, instead of a file.
-    pub dead_letter_store: Option<DeadLetterStore>,
     /// What the sink may reach.
     pub grants: Grants,
     /// Where secrets come from, by name.
     pub secret_sources: BTreeMap<String, SecretSource>,
-    /// How the host signs requests for the sink with stored keys, by name.
-    pub signing: BTreeMap<String, SigningRule>,
+    /// How the host signs requests for the sink.
+    pub signing: Signing,
     /// The PostgreSQL connections that the sink may use, by name.
     pub postgres: BTreeMap<String, PostgresConnection>,
     /// The registries from which components may come, by name.
@@ -153,19 +149,14 @@ pub struct Config {
     pub test: Test,
     /// What the text does not say.
     pub provenance: provenance::Provenance,
-    identity_rules: BTreeMap<String, IdentityRule>,
-    request_quotas: Vec<RequestQuota>,
     has_placeholder_secrets: bool,
     /// The value that the host has put into `dead_letter.path`.
     default_dead_letters: Option<PathBuf>,
     named_component: Option<ComponentPlace>,
-    source_section: source::SourceSection,
-    test_section: test::TestSection,
     target: target::TargetSection,
     runner: mz_sink_core::recovery::Runner,
     /// The patterns of a tenant's objects.
     allowed_objects: Option<Vec<String>>,
-    memory_budget: mz_sink_core::budget::MemoryBudget,
     capabilities: capabilities::CapabilitySections,
     file: PathBuf,
     /// The file with what is granted, if it is another one.
@@ -173,7 +164,6 @@ pub struct Config {
     /// Whether the URL of Materialize comes from the environment.
     url_from_environment: bool,
     variables: Variables,
-    deprecations: Vec<String>,
     notes: expand::Notes,
     /// The settings, if flags have derived them or changed those of the file.
     edited_settings: Option<Vec<tenants::Setting>>,
@@ -199,10 +189,24 @@ impl Config {
         Self::parse(&parse::read_file(path)?, path, env)
     }
 
-    /// Reads the text of the file `path`.
+    /// Parses and checks a configuration in TOML. The file `path` need not exist: errors name it, and
+    /// relative paths start at its folder. `env` looks up an environment variable.
     ///
     /// # Errors
-    /// As [`Self::load`].
+    /// Returns an error that names the first invalid setting, and how to correct it.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use mz_sink_config::Config;
+    /// let text = "sink_id = 'orders'\nsource.object = 'orders'";
+    /// let path = std::path::Path::new("orders.toml");
+    /// let env = |name: &str| (name == "MATERIALIZE_URL").then(|| "postgres://mz".to_owned());
+    /// assert!(Config::parse(text, path, env).is_ok());
+    ///
+    /// let error = Config::parse(text, path, |_| None).unwrap_err();
+    /// assert!(error.to_string().contains("materialize.url: is missing"));
+    /// ```
     pub fn parse(
         text: &str,
         path: &Path,
@@ -220,16 +224,9 @@ impl Config {
         let (mut file, notes): (file::File, _) = parse::read_trusted(text, path, env)?;
         let url_from_environment = file.materialize.url.is_empty();
         complete(&mut file, path, env);
-        let deprecations = deprecated::upgrade(&mut file);
         let config = Self::new(file, path, url_from_environment, env)
             .map_err(|error| notes.explain(error, text))?;
-        let (quotas, _): (rate::QuotasOnly, _) = parse::read_trusted(text, path, env)?;
-        Ok(Self {
-            request_quotas: quotas.into_quotas(),
-            deprecations,
-            notes,
-            ..config
-        })
+        Ok(Self { notes, ..config })
     }
 
     /// Whether the sink belongs to a tenant of `serve`.
@@ -237,20 +234,9 @@ impl Config {
         self.runner == mz_sink_core::recovery::Runner::Supervisor
     }
 
-    /// The quotas in `limits.http_rate`.
-    pub fn request_quotas(&self) -> &[RequestQuota] {
-        &self.request_quotas
-    }
-
-    /// A warning for each deprecated setting in the file.
-    pub fn deprecations(&self) -> &[String] {
-        &self.deprecations
-    }
-
-    /// The deprecations, and the warnings about `${VAR}`.
+    /// The warnings about `${VAR}`.
     pub fn warnings(&self) -> impl Iterator<Item = String> {
-        let others = self.notes.warnings.iter().map(ToString::to_string);
-        self.deprecations.iter().cloned().chain(others)
+        self.notes.warnings.iter().map(ToString::to_string)
     }
 
     /// A message for each `${VAR}` that was kept as text because the variable is not set.
@@ -276,24 +262,19 @@ impl Config {
             .collect();
         let mut config = Self {
             sink_id: file.sink_id,
-            memory_budget: file.materialize.memory_budget,
-            materialize: file.materialize.into(),
-            source: file.source.clone().into(),
-            source_section: file.source,
+            materialize: file.materialize,
+            source: file.source,
             runner: Default::default(),
             allowed_objects: None,
             commit: file.commit,
             buffer: file.buffer,
             retry: file.retry,
             default_dead_letters: None,
-            dead_letter_store: file.dead_letter.store.clone(),
-            dead_letter: file.dead_letter.into(),
+            dead_letter: file.dead_letter,
             grants: file.grants,
             capabilities: file.capabilities,
             secret_sources: file.secrets,
-            signing: file.signing.keys,
-            identity_rules: file.signing.identities,
-            request_quotas: Vec::new(),
+            signing: file.signing,
             has_placeholder_secrets: false,
             postgres: file.postgres,
             registries: file.registries,
@@ -304,16 +285,14 @@ impl Config {
             limits: file.limits,
             admin: file.admin,
             named_component: None,
-            component: file.component.into(),
+            component: file.component,
             sink: Value::Null,
-            test_section: file.test.clone(),
-            test: file.test.into(),
+            test: file.test,
             provenance: provenance::Provenance::default(),
             file: path.to_owned(),
             operator_file: None,
             url_from_environment,
             variables: Variables(variables),
-            deprecations: Vec::new(),
             notes: expand::Notes::default(),
             edited_settings: None,
         };
@@ -402,7 +381,8 @@ impl Config {
     /// The PostgreSQL connections that the sink can use: all but those of the host's stores.
     pub fn postgres_for_sink(&self) -> impl Iterator<Item = (&String, &PostgresConnection)> {
         let of_letters = self
-            .dead_letter_store
+            .dead_letter
+            .store
             .as_ref()
             .map(|store| &store.connection);
         let of_host = [

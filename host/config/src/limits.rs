@@ -7,7 +7,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::component::ComponentLimits;
-use super::rate::HttpRate;
+use super::rate::SinkRate;
 use super::values::{bytes, duration};
 
 /// Most HTTP exchanges at one time.
@@ -56,9 +56,8 @@ pub struct Limits {
     #[schemars(with = "crate::json_schema::Duration")]
     pub http_timeout: Duration,
     /// Rate limits for the sink's HTTP traffic.
-    #[serde(deserialize_with = "crate::rate::per_second")]
-    #[schemars(with = "crate::rate::SinkRate")]
-    pub http_rate: HttpRate,
+    #[serde(deserialize_with = "crate::rate::sink_rate")]
+    pub http_rate: SinkRate,
     /// Concurrent HTTP exchanges. Additional ones are queued.
     pub http_in_flight: usize,
     /// HTTP exchanges that the sink has started but not awaited.
@@ -120,7 +119,7 @@ impl Default for Limits {
             call_timeout: Duration::from_secs(24 * 60 * 60),
             stop_within: Duration::from_secs(20),
             http_timeout: Duration::from_secs(60),
-            http_rate: HttpRate::default(),
+            http_rate: SinkRate::default(),
             http_in_flight: 16,
             http_exchanges: 256,
             http_request: 64 * MIB,

@@ -22,6 +22,10 @@ pub struct Materialize {
     pub password_file: Option<PathBuf>,
     /// The cluster that runs the subscription. Default: the user's default cluster.
     pub cluster: Option<String>,
+    /// Not a setting of a tenant, whose sinks get the budget of `serve.toml`.
+    #[serde(deserialize_with = "budget")]
+    #[schemars(skip)]
+    pub(crate) memory_budget: Option<MemoryBudget>,
 }
 
 /// Leaves out the URL, which may hold a password.
@@ -35,60 +39,25 @@ impl std::fmt::Debug for Materialize {
     }
 }
 
-/// `[materialize]` in the file of `run`. [`Materialize`] is released, and cannot gain a field.
-#[derive(Default, Deserialize)]
-#[serde(default, deny_unknown_fields, expecting = "a table")]
-pub(crate) struct MaterializeSection {
-    pub(crate) url: String,
-    pub(crate) password_env: Option<String>,
-    pub(crate) password_file: Option<PathBuf>,
-    cluster: Option<String>,
-    #[serde(deserialize_with = "budget")]
-    pub(crate) memory_budget: MemoryBudget,
-}
-
-impl From<MaterializeSection> for Materialize {
-    fn from(section: MaterializeSection) -> Self {
-        Self {
-            url: section.url,
-            password_env: section.password_env,
-            password_file: section.password_file,
-            cluster: section.cluster,
-        }
-    }
-}
-
 /// `[materialize]` in `serve.toml`: what applies to all tenants together.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields, expecting = "a table")]
 pub(crate) struct SharedMaterialize {
     #[serde(deserialize_with = "budget")]
-    memory_budget: MemoryBudget,
+    pub(crate) memory_budget: Option<MemoryBudget>,
 }
 
-impl SharedMaterialize {
-    pub(crate) fn with(&self, of_tenant: Materialize) -> MaterializeSection {
-        MaterializeSection {
-            url: of_tenant.url,
-            password_env: of_tenant.password_env,
-            password_file: of_tenant.password_file,
-            cluster: of_tenant.cluster,
-            memory_budget: self.memory_budget,
-        }
-    }
-}
-
-fn budget<'de, D: Deserializer<'de>>(deserializer: D) -> Result<MemoryBudget, D::Error> {
+fn budget<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<MemoryBudget>, D::Error> {
     let size = bytes(deserializer)?;
     if size < 1 << 20 {
         return Err(D::Error::custom("must be at least 1MiB"));
     }
-    Ok(MemoryBudget::new(size))
+    Ok(Some(MemoryBudget::new(size)))
 }
 
 impl Config {
     /// The budget for the memory of Materialize's `environmentd`.
     pub fn memory_budget(&self) -> MemoryBudget {
-        self.memory_budget
+        self.materialize.memory_budget.unwrap_or_default()
     }
 }

@@ -155,6 +155,16 @@ pub(super) fn explain(error: &serde_path_to_error::Error<toml::de::Error>) -> (S
                 "is not allowed in this file; use password_env or password_file".into(),
             )
         }
+        None if path == "grants.http_private" => (
+            path,
+            "is now set per server; remove it, and use `http = [{ url = \"https://...\", \
+             private = [\"...\"] }]` in [grants]"
+                .into(),
+        ),
+        None if message.starts_with("unknown variant `stall`") && message.contains("`stop`") => (
+            path,
+            "\"stall\" is now called \"stop\"; use \"stop\"".into(),
+        ),
         None => (
             path,
             corrected(message).unwrap_or_else(|| without_rust_types(without_values(message))),

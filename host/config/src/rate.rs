@@ -56,13 +56,13 @@ impl FromStr for RequestQuota {
 }
 
 /// Rate limits of a sink. An unset field means no limit.
-#[derive(Default, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-pub(crate) struct SinkRate {
+pub struct SinkRate {
     /// The most requests in any second, minute, hour or day, such as "60/min, 15000/day".
     #[serde(deserialize_with = "quotas")]
     #[schemars(with = "String")]
-    quota: Vec<RequestQuota>,
+    pub quota: Vec<RequestQuota>,
     /// Requests.
     requests_per_second: Option<NonZeroU32>,
     /// Bytes of request bodies.
@@ -75,37 +75,19 @@ pub(crate) struct SinkRate {
     received_per_second: Option<NonZeroU32>,
 }
 
-/// A second view of a file, because the released [`HttpRate`] cannot hold quotas.
-#[derive(Deserialize)]
-pub(crate) struct QuotasOnly {
-    #[serde(default)]
-    limits: RateOnly,
-}
-
-#[derive(Default, Deserialize)]
-struct RateOnly {
-    #[serde(default, deserialize_with = "sink_rate")]
-    http_rate: SinkRate,
-}
-
-impl QuotasOnly {
-    pub(crate) fn into_quotas(self) -> Vec<RequestQuota> {
-        self.limits.http_rate.quota
+impl SinkRate {
+    /// Returns the limits per second, without the quotas.
+    pub fn per_second(&self) -> HttpRate {
+        HttpRate {
+            requests_per_second: self.requests_per_second,
+            sent_per_second: self.sent_per_second,
+            received_per_second: self.received_per_second,
+        }
     }
 }
 
-/// Checks all of `limits.http_rate`, and returns its limits per second.
-pub(crate) fn per_second<'de, D: Deserializer<'de>>(deserializer: D) -> Result<HttpRate, D::Error> {
-    let rate = sink_rate(deserializer)?;
-    Ok(HttpRate {
-        requests_per_second: rate.requests_per_second,
-        sent_per_second: rate.sent_per_second,
-        received_per_second: rate.received_per_second,
-    })
-}
-
 /// Reads a table, or a string that stands for its `quota`.
-fn sink_rate<'de, D: Deserializer<'de>>(deserializer: D) -> Result<SinkRate, D::Error> {
+pub(crate) fn sink_rate<'de, D: Deserializer<'de>>(deserializer: D) -> Result<SinkRate, D::Error> {
     struct StringOrTable;
 
     impl<'de> Visitor<'de> for StringOrTable {

@@ -3,14 +3,13 @@
 use std::collections::BTreeMap;
 
 use schemars::JsonSchema;
-use serde::{Deserialize, Deserializer};
+use serde::Deserialize;
 
 use super::identity::{Cloud, IdentityRule, IdentitySection};
 use super::values::{refuse_unused, required};
 
-/// A rule, under the name that the sink uses for it.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-#[serde(try_from = "Written")]
+/// A rule that signs with a stored key.
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SigningRule {
     /// The secret that is the key.
     pub secret: String,
@@ -80,7 +79,7 @@ pub(crate) struct Written {
     scopes: Option<Vec<String>>,
 }
 
-/// Any entry of `[signing]`. [`SigningRule`] is released, so it cannot gain an identity.
+/// Any entry of `[signing]`.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(try_from = "Written")]
 pub(crate) enum AnyRule {
@@ -91,12 +90,14 @@ pub(crate) enum AnyRule {
 /// The `[signing]` section, by the kind of rule.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(from = "BTreeMap<String, AnyRule>")]
-pub(crate) struct SigningSection {
-    pub(crate) keys: BTreeMap<String, SigningRule>,
-    pub(crate) identities: BTreeMap<String, IdentityRule>,
+pub struct Signing {
+    /// The rules that sign with a stored key, by name.
+    pub keys: BTreeMap<String, SigningRule>,
+    /// The rules that have a cloud identity, by name.
+    pub identities: BTreeMap<String, IdentityRule>,
 }
 
-impl From<BTreeMap<String, AnyRule>> for SigningSection {
+impl From<BTreeMap<String, AnyRule>> for Signing {
     fn from(rules: BTreeMap<String, AnyRule>) -> Self {
         let mut section = Self::default();
         for (name, rule) in rules {
@@ -106,24 +107,6 @@ impl From<BTreeMap<String, AnyRule>> for SigningSection {
             }
         }
         section
-    }
-}
-
-/// Checks a whole `[signing]` section, and keeps the rules that have a key.
-pub(crate) fn key_rules<'de, D: Deserializer<'de>>(
-    deserializer: D,
-) -> Result<BTreeMap<String, SigningRule>, D::Error> {
-    SigningSection::deserialize(deserializer).map(|section| section.keys)
-}
-
-impl TryFrom<Written> for SigningRule {
-    type Error = String;
-
-    fn try_from(written: Written) -> Result<Self, String> {
-        match written.try_into()? {
-            AnyRule::Key(rule) => Ok(rule),
-            AnyRule::Identity(_) => Err("a rule with an identity has no key".into()),
-        }
     }
 }
 

@@ -1,11 +1,11 @@
-//! The `[source]` section as it is written, and the source policy that follows from it.
+//! The `[source]` section, and the source policy that follows from it.
 
 use std::time::Duration;
 
 use mz_sink_core::catalog::{CatalogError, ObjectRef, split_name};
 use mz_sink_core::evolution::{OnSchemaChange, SchemaPolicy};
 use mz_sink_core::recovery::{Holds, Resync, Settings};
-use mz_sink_core::session::{KeyCheck, OnHistoryLoss, OnViewError};
+use mz_sink_core::session::{KeyCheck, OnHistoryLoss, OnKeyViolation, OnViewError};
 use mz_sink_core::types::Envelope;
 use schemars::JsonSchema;
 use serde::de::Error as _;
@@ -18,47 +18,57 @@ use crate::values::{columns, duration};
 /// Most objects in one sink: each has a connection of its own.
 pub(crate) const MOST_VIEWS: usize = 64;
 
-/// What is read.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-#[serde(from = "SourceSection")]
+/// The objects that the sink reads, and how it reacts when they change or fail.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields, expecting = "a table")]
 pub struct Source {
-    /// A table, source, view or materialized view: `object`, `schema.object` or
-    /// `database.schema.object`. For `source.query`, it is `query` followed by a space and the SQL.
-    pub object: Option<String>,
+    /// A table, source, view or materialized view.
+    #[schemars(length(min = 1))]
+    pub(crate) object: Option<String>,
+    /// One SELECT to read, as an alternative to `object`. It requires `name`.
+    pub(crate) query: Option<String>,
     /// The name that the sink sees. Default: the object's own name.
-    pub name: Option<String>,
-    /// The columns that identify a row.
-    pub key: Vec<String>,
-    /// Several objects that are read together, instead of `object`.
-    pub views: Vec<SourceView>,
-    /// How changes are expressed. Default: as the sink asks for them.
+    pub(crate) name: Option<String>,
+    #[serde(deserialize_with = "columns")]
+    #[schemars(with = "Columns")]
+    pub(crate) key: Vec<String>,
+    /// Several objects to read together, as an alternative to `object`.
+    #[schemars(length(max = MOST_VIEWS))]
+    pub(crate) views: Vec<SourceView>,
+    /// How changes are represented. Default: the envelope that the sink requests.
+    #[schemars(schema_with = "variants::<Envelope>")]
     pub envelope: Option<Envelope>,
     /// The sink stops before this time, in milliseconds since the epoch.
     pub up_to: Option<u64>,
-    /// Whether an object may be read whose history is too short to resume from.
-    pub allow_short_retention: bool,
-    /// What to do when the history since the last commit is gone.
-    pub on_history_loss: HistoryLoss,
+    #[serde(deserialize_with = "hold_limit")]
+    #[schemars(with = "crate::json_schema::Duration")]
+    hold_limit: Option<Duration>,
+    allow_short_retention: Option<bool>,
+    /// What to do when the history since the last commit is lost.
+    #[schemars(schema_with = "variants::<HistoryLossSetting>")]
+    on_history_loss: Option<HistoryLossSetting>,
+    /// How to treat a key that Materialize has not proved unique.
+    #[schemars(schema_with = "variants::<KeyCheck>")]
+    key_check: Option<KeyCheck>,
     /// What to do when several rows have the same key.
-    pub on_key_violation: KeyViolation,
-    /// What to do when columns were added.
+    #[schemars(schema_with = "variants::<OnKeyViolation>")]
+    pub on_key_violation: OnKeyViolation,
+    /// What to do when a view produces an error.
+    #[schemars(schema_with = "variants::<OnViewError>")]
+    on_view_error: Option<OnViewError>,
+    /// What to do when the columns of an object change.
+    #[schemars(schema_with = "variants::<OnSchemaChange>")]
+    on_schema_change: Option<OnSchemaChange>,
+    /// What to do when columns were added to an object.
     pub on_new_columns: NewColumns,
-    /// Whether to read another object that now has the name, with a new snapshot.
+    /// Whether to read another object that takes the name, with a new snapshot.
     pub refollow: bool,
-}
-
-impl Source {
-    /// The objects, from `object` or from `views`.
-    pub fn views(&self) -> Vec<SourceView> {
-        match &self.object {
-            Some(object) => vec![SourceView {
-                object: object.clone(),
-                name: self.name.clone(),
-                key: self.key.clone(),
-            }],
-            None => self.views.clone(),
-        }
-    }
+    /// Deliver arrays, jsonb, times and bytea as typed JSON instead of Materialize's text.
+    typed_values: Option<bool>,
+    /// Whether the objects are in a simulator, which needs no retained history. Unlike
+    /// `allow_short_retention`, this leaves history holds on.
+    #[serde(skip)]
+    pub is_simulated: bool,
 }
 
 /// One of several objects that are read together.
@@ -66,8 +76,9 @@ impl Source {
 #[serde(deny_unknown_fields, expecting = "a table")]
 pub struct SourceView {
     /// A table, source, view or materialized view.
-    #[schemars(length(min = 1))]
-    pub object: String,
+    #[serde(deserialize_with = "object_name")]
+    #[schemars(with = "String", length(min = 1))]
+    pub object: ObjectRef,
     /// The name that the sink sees. Default: the object's own name.
     #[serde(default)]
     pub name: Option<String>,
@@ -82,50 +93,26 @@ impl SourceView {
     pub fn name_in_sink(&self) -> Option<String> {
         self.name
             .clone()
-            .or_else(|| split_name(&self.object)?.pop())
+            .or_else(|| split_name(self.object.name()?)?.pop())
     }
 }
 
-/// What to do when the history since the last commit is lost.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, JsonSchema)]
-#[serde(rename_all = "kebab-case")]
-pub enum HistoryLoss {
-    /// Stop.
-    #[default]
-    #[serde(rename = "stop", alias = "stall")]
-    Stall,
-    /// Take a new snapshot of the object.
-    Resnapshot,
-    /// Continue from now, skipping the lost changes.
-    SkipToNow,
+fn object_name<'de, D: Deserializer<'de>>(deserializer: D) -> Result<ObjectRef, D::Error> {
+    String::deserialize(deserializer).map(ObjectRef::Named)
 }
 
 /// What to do when the history since the last commit is gone.
-// `HistoryLoss` is exhaustive and released, so it cannot gain a variant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 enum HistoryLossSetting {
     /// Send only the difference from what was delivered.
     Resync,
     /// Stop.
-    #[serde(rename = "stop", alias = "stall")]
-    Stall,
+    Stop,
     /// Take a new snapshot of the object.
     Resnapshot,
     /// Continue from now, skipping the lost changes.
     SkipToNow,
-}
-
-/// What to do when several rows have the same key.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, JsonSchema)]
-#[serde(rename_all = "kebab-case")]
-pub enum KeyViolation {
-    /// Omit the key from the target, and record it as a dead letter.
-    #[default]
-    Reject,
-    /// Stop.
-    #[serde(rename = "stop", alias = "stall")]
-    Stall,
 }
 
 /// What to do when columns were added to an object.
@@ -139,52 +126,6 @@ pub enum NewColumns {
     Ignore,
 }
 
-/// Unlike [`Source`], this distinguishes an omitted setting from one that has its default value.
-#[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
-#[serde(default, deny_unknown_fields, expecting = "a table")]
-pub(crate) struct SourceSection {
-    /// A table, source, view or materialized view.
-    #[schemars(length(min = 1))]
-    object: Option<String>,
-    /// One SELECT to read, as an alternative to `object`. It requires `name`.
-    pub(crate) query: Option<String>,
-    /// The name that the sink sees. Default: the object's own name.
-    name: Option<String>,
-    #[serde(deserialize_with = "columns")]
-    #[schemars(with = "Columns")]
-    key: Vec<String>,
-    /// Several objects to read together, as an alternative to `object`.
-    #[schemars(length(max = MOST_VIEWS))]
-    views: Vec<SourceView>,
-    /// How changes are represented. Default: the envelope that the sink requests.
-    #[schemars(schema_with = "variants::<Envelope>")]
-    envelope: Option<Envelope>,
-    /// The sink stops before this time, in milliseconds since the epoch.
-    up_to: Option<u64>,
-    #[serde(deserialize_with = "hold_limit")]
-    #[schemars(with = "crate::json_schema::Duration")]
-    hold_limit: Option<Duration>,
-    allow_short_retention: Option<bool>,
-    /// What to do when the history since the last commit is lost.
-    #[schemars(schema_with = "variants::<HistoryLossSetting>")]
-    on_history_loss: Option<HistoryLossSetting>,
-    /// How to treat a key that Materialize has not proved unique.
-    #[schemars(schema_with = "variants::<KeyCheck>")]
-    key_check: Option<KeyCheck>,
-    #[schemars(schema_with = "variants::<KeyViolation>")]
-    on_key_violation: KeyViolation,
-    /// What to do when a view produces an error.
-    #[schemars(schema_with = "variants::<OnViewError>")]
-    on_view_error: Option<OnViewError>,
-    /// What to do when the columns of an object change.
-    #[schemars(schema_with = "variants::<OnSchemaChange>")]
-    on_schema_change: Option<OnSchemaChange>,
-    on_new_columns: NewColumns,
-    refollow: bool,
-    /// Deliver arrays, jsonb, times and bytea as typed JSON instead of Materialize's text.
-    typed_values: Option<bool>,
-}
-
 fn hold_limit<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Duration>, D::Error> {
     let limit = duration(deserializer)?;
     if !(Duration::from_secs(1)..=Duration::from_secs(24 * 60 * 60)).contains(&limit) {
@@ -195,25 +136,42 @@ fn hold_limit<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Durat
     Ok(Some(limit))
 }
 
-impl SourceSection {
+impl Source {
+    /// Returns what is read, whether it is configured as `object`, `query` or `views`.
+    pub fn views(&self) -> Vec<SourceView> {
+        let object = match (&self.query, &self.object) {
+            (Some(sql), _) => ObjectRef::query(sql),
+            (None, Some(name)) => ObjectRef::Named(name.clone()),
+            (None, None) => return self.views.clone(),
+        };
+        vec![SourceView {
+            object,
+            name: self.name.clone(),
+            key: self.key.clone(),
+        }]
+    }
+
+    /// Replaces what is read.
+    pub fn set_views(&mut self, views: Vec<SourceView>) {
+        self.object = None;
+        self.query = None;
+        self.views = views;
+    }
+
+    /// Returns whether an object may be read whose history is too short to resume from.
+    pub fn allows_short_retention(&self) -> bool {
+        self.is_simulated || self.allow_short_retention == Some(true)
+    }
+
     /// Returns whether the operator has asked the sink to stop instead of closing a gap. Following
     /// a schema change or waiting for a failing view would leave a gap too.
     pub(crate) fn refuses_gaps(&self) -> bool {
-        self.on_history_loss == Some(HistoryLossSetting::Stall)
+        self.on_history_loss == Some(HistoryLossSetting::Stop)
     }
 
     /// Returns the field and the problem if `query` cannot be used as it is written.
     pub(crate) fn check_query(&self) -> Result<(), (String, String)> {
         let wrong = |field: &str, message: &str| Err((format!("source.{field}"), message.into()));
-        let misplaced = "is a query; use source.query, or create a view of it";
-        let is_query =
-            |object: &str| matches!(ObjectRef::from_released(object), ObjectRef::Query(_));
-        if self.object.as_deref().is_some_and(is_query) {
-            return wrong("object", misplaced);
-        }
-        if self.views.iter().any(|view| is_query(&view.object)) {
-            return wrong("views", misplaced);
-        }
         let Some(sql) = &self.query else {
             return Ok(());
         };
@@ -231,52 +189,24 @@ impl SourceSection {
     }
 }
 
-impl From<SourceSection> for Source {
-    fn from(section: SourceSection) -> Self {
-        let query = section.query.as_deref().map(ObjectRef::query);
-        Self {
-            object: query.map(|query| query.to_released()).or(section.object),
-            name: section.name,
-            key: section.key,
-            views: section.views,
-            envelope: section.envelope,
-            up_to: section.up_to,
-            allow_short_retention: section.allow_short_retention.unwrap_or_default(),
-            on_history_loss: match section.on_history_loss {
-                Some(HistoryLossSetting::Resnapshot) => HistoryLoss::Resnapshot,
-                Some(HistoryLossSetting::SkipToNow) => HistoryLoss::SkipToNow,
-                None | Some(HistoryLossSetting::Resync | HistoryLossSetting::Stall) => {
-                    HistoryLoss::Stall
-                }
-            },
-            on_key_violation: section.on_key_violation,
-            on_new_columns: section.on_new_columns,
-            refollow: section.refollow,
-        }
-    }
-}
-
 /// A smaller snapshot fits into the default buffer, and is not worth a hold and a second count.
 const STREAM_ABOVE: u64 = 32 << 20;
 
 impl Config {
     /// `source.typed_values`, unless it is omitted.
     pub fn typed_values(&self) -> Option<bool> {
-        self.source_section.typed_values
+        self.source.typed_values
     }
 
     /// Sets `source.typed_values`.
     pub fn enable_typed_values(&mut self) {
-        self.source_section.typed_values = Some(true);
+        self.source.typed_values = Some(true);
     }
 
     /// The settings from which a [`SinkSpec`] is resolved.
     pub fn source_settings(&self) -> Settings {
-        let section = &self.source_section;
-        let views = self.source.views();
-        let objects = views
-            .iter()
-            .map(|view| ObjectRef::from_released(&view.object));
+        let section = &self.source;
+        let objects = section.views().into_iter().map(|view| view.object);
         let (on_change, on_view_error) = if section.refuses_gaps() {
             (OnSchemaChange::Stop, OnViewError::Stall)
         } else {
@@ -293,10 +223,12 @@ impl Config {
                 Some(HistoryLossSetting::Resync) => Resync::Always,
                 Some(_) => Resync::Never,
             },
-            on_history_loss: match self.source.on_history_loss {
-                HistoryLoss::Stall => OnHistoryLoss::Stall,
-                HistoryLoss::Resnapshot => OnHistoryLoss::Resnapshot,
-                HistoryLoss::SkipToNow => OnHistoryLoss::SkipToNow,
+            on_history_loss: match section.on_history_loss {
+                None | Some(HistoryLossSetting::Resync | HistoryLossSetting::Stop) => {
+                    OnHistoryLoss::Stall
+                }
+                Some(HistoryLossSetting::Resnapshot) => OnHistoryLoss::Resnapshot,
+                Some(HistoryLossSetting::SkipToNow) => OnHistoryLoss::SkipToNow,
             },
             on_view_error: section.on_view_error.unwrap_or(on_view_error),
             schema,
@@ -309,7 +241,7 @@ impl Config {
             key_check: section.key_check.unwrap_or(KeyCheck::Watch),
             keeps_duplicated_keys: true,
             stream_above: Some(STREAM_ABOVE),
-            memory_budget: Some(self.memory_budget),
+            memory_budget: Some(self.memory_budget()),
             runner: self.runner,
         }
     }
@@ -396,11 +328,6 @@ mod tests {
             ("query = ' ;'\nname = 'q'", "is empty"),
             ("query = \"SELECT 1\\u0000null\"\nname = 'q'", "NUL"),
             ("query = 'SELECT 1'\nobject = 't'", "conflicts"),
-            ("object = 'query SELECT 1'", "use source.query"),
-            (
-                "views = [{ object = 'query SELECT 1' }]",
-                "use source.query",
-            ),
         ] {
             let text =
                 format!("sink_id = 's'\nmaterialize.url = 'postgres://h'\n[source]\n{settings}");
@@ -410,32 +337,17 @@ mod tests {
     }
 
     #[test]
-    fn stop_and_stall_mean_the_same() {
-        let [stop, stall] = ["stop", "stall"].map(|word| {
-            let text = format!(
-                "sink_id = 's'\nmaterialize.url = 'postgres://h'\nretry.on_failure = '{word}'\n\
-                 [source]\nobject = 't'\non_history_loss = '{word}'\non_view_error = '{word}'\n\
-                 on_key_violation = '{word}'"
-            );
-            let config = Config::parse(&text, "c.toml".as_ref(), |_| None).expect("valid");
-            assert_eq!(config.source.on_key_violation, KeyViolation::Stall);
-            (config.source_settings(), config.source, config.retry)
-        });
-        assert_eq!(stop, stall);
-    }
-
-    #[test]
     fn holds_are_the_default_only_where_no_history_setting_is_written() {
         use Guarantee::{AtLeastOnce, Convergent, Transactional};
         for (guarantee, settings, expected) in [
             (Transactional, "", Some((900, true))),
             (Convergent, "hold_limit = '1m'", Some((60, true))),
-            (Convergent, "on_history_loss = 'stall'", None),
+            (Convergent, "on_history_loss = 'stop'", None),
             (Convergent, "allow_short_retention = true", None),
             (Convergent, "allow_short_retention = false", None),
             (
                 Convergent,
-                "on_history_loss = 'stall'\nhold_limit = '1m'",
+                "on_history_loss = 'stop'\nhold_limit = '1m'",
                 Some((60, false)),
             ),
             (AtLeastOnce, "", Some((900, false))),
@@ -457,7 +369,7 @@ mod tests {
     #[test]
     fn resync_is_the_default_and_explicit_settings_keep_their_meaning() {
         use Guarantee::{AtLeastOnce, Convergent, Transactional};
-        let follows = "on_history_loss = 'stall'\non_schema_change = 'follow'";
+        let follows = "on_history_loss = 'stop'\non_schema_change = 'follow'";
         for (guarantee, settings, resyncs, keeps_ledger) in [
             (AtLeastOnce, "", true, true),
             (AtLeastOnce, "hold_limit = '15min'", true, true),

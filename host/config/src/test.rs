@@ -25,49 +25,21 @@ pub struct Test {
     pub clean: Option<Vec<String>>,
     /// A directory with more scenarios.
     pub scenarios: Option<PathBuf>,
+    /// Values for the declared columns. See [`Config::test_samples`].
+    samples: toml::Table,
+    /// A program and its arguments, which creates the records of another writer.
+    pub seed: Option<Vec<String>>,
+    /// The URL of an embeddings service to emulate.
+    emulate_embeddings: Option<String>,
     /// The URLs of the servers in memory that run, by the URLs that they take over. No file has this.
     #[serde(skip)]
     pub stand_ins: BTreeMap<String, String>,
 }
 
-/// `[test]` as it is written. [`Test`] is exhaustive and released, so it cannot gain a field.
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default, deny_unknown_fields, expecting = "a table")]
-pub(crate) struct TestSection {
-    emulate: BTreeMap<String, Emulator>,
-    sink: toml::Table,
-    read: Option<Vec<String>>,
-    prepare: Option<Vec<String>>,
-    clean: Option<Vec<String>>,
-    pub(crate) scenarios: Option<PathBuf>,
-    pub(crate) samples: toml::Table,
-    pub(crate) seed: Option<Vec<String>>,
-    pub(crate) emulate_embeddings: Option<String>,
-}
-
-impl From<TestSection> for Test {
-    fn from(section: TestSection) -> Self {
-        Self {
-            emulate: section.emulate,
-            sink: section.sink,
-            read: section.read,
-            prepare: section.prepare,
-            clean: section.clean,
-            scenarios: section.scenarios,
-            stand_ins: BTreeMap::new(),
-        }
-    }
-}
-
 impl Config {
-    /// `test.seed`, the command that creates the records of another writer.
-    pub fn test_seed(&self) -> Option<&[String]> {
-        self.test_section.seed.as_deref()
-    }
-
     /// `test.emulate_embeddings`, the URL of an embeddings service to emulate.
     pub fn emulated_embeddings(&self) -> Option<&str> {
-        self.test_section.emulate_embeddings.as_deref()
+        self.test.emulate_embeddings.as_deref()
     }
 
     /// Whether running emulators replace the target, and not only its embeddings service.
@@ -85,7 +57,7 @@ impl Config {
             Value::Boolean(flag) => Some(if *flag { "t" } else { "f" }.into()),
             _ => None,
         };
-        let mut pending = Vec::from_iter(self.test_section.samples.clone());
+        let mut pending = Vec::from_iter(self.test.samples.clone());
         let mut samples = BTreeMap::new();
         while let Some((name, value)) = pending.pop() {
             let values: Option<Vec<_>> = match value {

@@ -2,10 +2,10 @@
 
 use super::*;
 
-mod deprecated;
 mod errors;
 mod grants;
 mod identity;
+mod removed;
 mod secrets;
 mod typed;
 
@@ -44,10 +44,15 @@ fn the_example_shows_the_defaults() {
                 &config.limits,
                 &config.component,
                 &config.sink,
-                Source {
-                    object: None,
-                    ..config.source.clone()
-                },
+                (
+                    config.source.envelope,
+                    config.source.up_to,
+                    config.source.allows_short_retention(),
+                    config.source.on_key_violation,
+                    config.source.on_new_columns,
+                    config.source.refollow,
+                    config.source_settings().on_history_loss,
+                ),
             )
         )
     };

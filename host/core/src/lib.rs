@@ -11,14 +11,15 @@
 //! entropy come in as arguments, decisions come out as commands, and a check builds it for
 //! `wasm32-unknown-unknown` and fails if the result imports anything.
 //!
-//! To drive the protocol with your own I/O, start at [`session`].
+//! To drive the protocol with your own I/O, start at [`session`]. Later releases keep the modules
+//! [`session`], [`batch`], [`checkpoint`] and [`types`]. Any other module may change.
 //!
 //! # Modules
 //!
 //! Modules build on each other in this order: types and identities, statements, the catalog, the
 //! checkpoint and decoding, the ledger, the session.
 //!
-//! A name without a link is private, or internal to the host and not a stable API.
+//! A name without a link is private, or hidden from this documentation.
 //!
 //! ## Data model
 //!
@@ -81,10 +82,9 @@
 //! - [`dead_letter`]: the format and the selection of rejected rows
 //! - `other_rows`: protects other writers' rows in a shared target
 //!
-//! ## Testing and compatibility
+//! ## Testing
 //!
 //! - [`planted`]: deliberate bugs that the simulator must find
-//! - `compat`: released methods that the protocol does not need
 
 #[doc(hidden)]
 pub mod admission;
@@ -95,7 +95,6 @@ pub mod catalog;
 pub mod checkpoint;
 pub mod chunk;
 pub mod classify;
-mod compat;
 pub mod cut;
 pub mod dead_letter;
 #[doc(hidden)]

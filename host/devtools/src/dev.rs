@@ -80,7 +80,7 @@ impl DevSession {
         let declared = declared::tables(&config, &loaded.1)?;
         isolation::isolate(&mut config, &run, folder.path());
         config.materialize.url = materialize.url();
-        config.source.allow_short_retention = true;
+        config.source.is_simulated = true;
         config.commit.idle_interval = TICK;
         let names = Names {
             url: "the URL".into(),
@@ -93,15 +93,17 @@ impl DevSession {
         let mut tables = String::new();
         let mut views = config.source.views();
         for (view, table) in views.iter_mut().zip(&declared) {
-            tables += &tables::create(&session, &view.object, table).await;
+            // Nothing is known about the inputs of a query.
+            if let Some(object) = view.object.name() {
+                tables += &tables::create(&session, object, table).await;
+            }
             // Unlike the real view, a table has no key that could be inferred.
             if config.source.envelope != Some(Envelope::Diff) {
                 view.key.clone_from(&table.key);
             }
         }
         if !tables.is_empty() {
-            config.source.object = None;
-            config.source.views = views;
+            config.source.set_views(views);
         }
         Ok(Self {
             deployment: Deployment::with(loaded, config)?,
@@ -195,7 +197,7 @@ impl DevSession {
     pub fn emulated_rows(&self) -> String {
         let views = self.config().source.views();
         let lines = views.iter().filter_map(|view| {
-            let own = view.object.rsplit('.').next().unwrap_or_default();
+            let own = view.object.label().rsplit('.').next().unwrap_or_default();
             let name = view.name.as_deref().unwrap_or(own);
             let rows = self.servers.iter().find_map(|server| server.rows(name))?;
             Some(format!("{name}: {}\n", one_line(&rows)))
@@ -306,7 +308,7 @@ impl DevSession {
         // Each write takes a millisecond of its own, so a fast script runs ahead of the clock.
         let control = self.simulator.control();
         let views = self.config().source.views().into_iter();
-        let frontiers = views.filter_map(|view| control.frontier(&view.object).ok()?);
+        let frontiers = views.filter_map(|view| control.frontier(view.object.name()?).ok()?);
         frontiers.fold(now + 1, u64::max)
     }
 

@@ -74,7 +74,7 @@ impl SinkUnderTest {
         let engine = load::development_engine(&config)?;
         let (component, inspection) = load_component(place, &config, Some(&engine)).await?;
         let schema_policy = mz_sink_runtime::deployment::schema_policy(&config, &inspection);
-        let seeds = config.test_seed().is_some();
+        let seeds = config.test.seed.is_some();
         if seeds && !schema_policy.shares_target() {
             let message = "needs a leased sink with `target.other_rows = \"keep\"`";
             return Err(config.wrong("test.seed", message).into());
@@ -154,7 +154,7 @@ impl Target for SinkUnderTest {
         place: &RunTarget,
         views: &[(View, serde_json::Value)],
     ) -> Result<(), String> {
-        let command = place.config.test_seed().unwrap_or_default();
+        let command = place.config.test.seed.as_deref().unwrap_or_default();
         let seeded = hooks::run_with_records(command, views).await;
         seeded.map_err(|error| format!("test.seed: {error}"))
     }

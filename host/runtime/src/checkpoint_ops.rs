@@ -258,7 +258,8 @@ pub async fn history_left(
     let mut source = deployment.source();
     let session = deployment.session();
     let cluster = look_up::connect(&mut source, session.cluster.as_deref()).await?;
-    let objects = look_up::look_up_all(&mut source, &session.object_names()?, &cluster).await?;
+    let names = deployment.spec().object_names()?;
+    let objects = look_up::look_up_all(&mut source, &names, &cluster).await?;
     source.disconnect().await;
     let mut margins = Vec::new();
     for (found, frontiers) in objects.into_iter().zip(&standing.frontiers) {

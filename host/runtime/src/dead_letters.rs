@@ -71,7 +71,7 @@ pub struct Fingerprint([Option<(u64, u64, i64, i64)>; 2]);
 
 /// Returns a value that changes with a sink's dead letters, or `None` if they are not in a file.
 pub fn fingerprint(config: &Config) -> Option<Fingerprint> {
-    if config.dead_letter_store.is_some() {
+    if config.dead_letter.store.is_some() {
         return None;
     }
     let paths = [configured_path(config).ok()?, delivered::path(config)];

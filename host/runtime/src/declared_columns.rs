@@ -1,7 +1,6 @@
 //! Checks a configuration against the columns that its sink declares.
 
 use mz_sink_config::{Config, SourceView};
-use mz_sink_core::catalog::split_name;
 use mz_sink_core::declared::Declaration;
 use mz_sink_core::typed;
 use mz_sink_sandbox::Inspection;
@@ -17,8 +16,7 @@ pub fn of(inspection: &Inspection) -> Result<Option<Declaration>, Failure> {
 
 /// Returns the name under which the sink sees a view.
 pub fn view_name(view: &SourceView) -> String {
-    let own = || split_name(&view.object)?.pop();
-    view.name.clone().or_else(own).unwrap_or_default()
+    view.name_in_sink().unwrap_or_default()
 }
 
 pub(crate) fn check(config: &Config, inspection: &Inspection) -> Result<(), Failure> {

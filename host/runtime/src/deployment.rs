@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use mz_sink_checkpoints::Checkpoints;
-use mz_sink_config::{ComponentPlace, Config, KeyViolation, NewColumns, WriteFailure};
+use mz_sink_config::{ComponentPlace, Config, NewColumns};
 use mz_sink_connect::{ConnectOptions, Names};
 use mz_sink_core::admission;
 use mz_sink_core::catalog::{IdentityPolicy, ResolvedObject};
@@ -14,7 +14,7 @@ use mz_sink_core::evolution::SchemaPolicy;
 use mz_sink_core::other_rows::OtherRows;
 use mz_sink_core::recovery::{Keyword, SinkSpec};
 use mz_sink_core::retry::RetryPolicy;
-use mz_sink_core::session::{OnFailure, OnKeyViolation, SessionConfig, ViewConfig};
+use mz_sink_core::session::{SessionConfig, ViewConfig};
 use mz_sink_core::typed::{self, ValueForm};
 use mz_sink_core::types::{Envelope, Guarantee};
 use mz_sink_driver::Checkpointed;
@@ -97,7 +97,7 @@ impl Deployment {
         checkpoints::check_other_rows(&config, &inspection, mode)?;
         let connect = connect_options(&config)?;
         let http_queue = Arc::new(SinkQueue::new(
-            config.request_quotas(),
+            &config.limits.http_rate.quota,
             mode.waits_out_throttling(),
         ));
         Ok(Self {
@@ -299,7 +299,7 @@ impl Deployment {
             || envelope == Envelope::Upsert
             || inspection.guarantee == Guarantee::AtLeastOnce;
         let views = config.source.views().into_iter().map(|view| ViewConfig {
-            object: view.object,
+            object: view.object.label().into(),
             name: view.name,
             key: if has_key { view.key } else { Vec::new() },
         });
@@ -312,20 +312,14 @@ impl Deployment {
             netted: inspection.netted && inspection.envelope == Envelope::Upsert,
             cluster: config.materialize.cluster.clone(),
             up_to: config.source.up_to,
-            allow_short_retention: config.source.allow_short_retention,
+            allow_short_retention: config.source.allows_short_retention(),
             identity: IdentityPolicy {
                 refollow: config.source.refollow,
                 ignore_new_columns: config.source.on_new_columns == NewColumns::Ignore,
             },
             on_history_loss: config.source_settings().on_history_loss,
-            on_key_violation: match config.source.on_key_violation {
-                KeyViolation::Reject => OnKeyViolation::Reject,
-                KeyViolation::Stall => OnKeyViolation::Stall,
-            },
-            on_failure: match config.retry.on_failure {
-                WriteFailure::Stall => OnFailure::Stall,
-                WriteFailure::Skip => OnFailure::Skip,
-            },
+            on_key_violation: config.source.on_key_violation,
+            on_failure: config.retry.on_failure,
             commit_interval: config.commit.interval,
             idle_commit_interval: config.commit.idle_interval,
             max_commit_bytes: config.commit.max_bytes as usize,

@@ -62,7 +62,11 @@ fn offline_client(mut config: Config) -> Result<HttpClient, SetupError> {
         source.file = None;
         source.command = None;
     }
-    config.grants.tls.clear();
+    for grant in &mut config.grants.http {
+        grant.ca_file = None;
+        grant.client_cert_file = None;
+        grant.client_key_file = None;
+    }
     HttpClient::configure(&config.with_placeholder_secrets(PLACEHOLDER))
 }
 
@@ -110,7 +114,11 @@ fn http_denial(config: &Config, client: &HttpClient, access: &HttpAccess) -> Opt
             .secret_sources
             .keys()
             .map(|name| format!("{{{{secret:{name}}}}}"));
-        let rules = config.signing.keys().chain(config.identity_rules().keys());
+        let rules = config
+            .signing
+            .keys
+            .keys()
+            .chain(config.signing.identities.keys());
         let rules = rules.map(|name| format!("{{{{sign:{name}}}}}"));
         let defined: Vec<_> = secrets.chain(rules).collect();
         headers.retain(|(_, value)| {

@@ -142,7 +142,7 @@ fn full_name(config: &Config, table: &str) -> String {
 /// Returns each view's name, paired with the name of its target table.
 fn tables(config: &Config) -> Vec<(String, String)> {
     let views = config.source.views().into_iter();
-    let names = views.filter_map(|view| view.name.or_else(|| split_name(&view.object)?.pop()));
+    let names = views.filter_map(|view| view.name_in_sink());
     let with_table = |view: String| {
         let table = config.sink["tables"][&view]["name"]
             .as_str()

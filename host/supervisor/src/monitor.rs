@@ -149,7 +149,7 @@ fn count(record: &Record, config: &Config, known: Option<Fingerprint>) -> LastCo
         }),
         Ok(None) => {}
         // A damaged line is a dead letter too, and `dlq list` names it.
-        Err(_) if config.dead_letter_store.is_none() => {
+        Err(_) if config.dead_letter.store.is_none() => {
             let known = record.dead_letters();
             record.set_dead_letters(DeadLetterCount {
                 stored: known.map_or(0, |count| count.stored).max(1),
@@ -189,7 +189,7 @@ impl Watched {
                     Duration::ZERO
                 }
                 Some(DeadLetterCount { stored: 0, .. }) => return false,
-                Some(_) if config.dead_letter_store.is_none() => RECOUNT_FILE,
+                Some(_) if config.dead_letter.store.is_none() => RECOUNT_FILE,
                 _ => RECOUNT_TABLE,
             };
             at.elapsed() >= interval.max(COST_FACTOR * self.last_count.cost)

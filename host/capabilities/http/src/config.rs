@@ -34,7 +34,7 @@ pub(crate) fn client(config: &Config) -> Result<HttpClient, SetupError> {
         signing,
         keys: Some(Arc::new(store)),
         stand_ins,
-        rate: rate(&config.limits.http_rate),
+        rate: rate(&config.limits.http_rate.per_second()),
         timeout: config.limits.http_timeout,
         request_bytes: config.limits.http_request as usize,
         response_bytes: config.limits.http_response as usize,
@@ -71,7 +71,7 @@ pub fn check_secrets(config: &Config) -> Finding {
 
 fn tls(config: &Config) -> Result<TlsSettings, PolicyError> {
     let mut settings = TlsSettings::default();
-    for (index, grant) in config.grants.tls.iter().enumerate() {
+    for (index, grant) in config.grants.http.iter().enumerate() {
         let files = TlsFiles {
             ca_file: grant.ca_file.clone(),
             client_cert_file: grant.client_cert_file.clone(),
@@ -198,10 +198,10 @@ impl SecretSnapshot {
             Ok(text)
         };
         let values = config.secrets_by(&mut read)?;
-        let rules = config.signing.iter();
+        let rules = config.signing.keys.iter();
         let rules = rules.map(|(name, rule)| Ok((name, rule, scheme(rule, &mut read)?)));
         let rules = rules.collect::<Result<Vec<_>, ConfigError>>()?;
-        let keys = config.identity_rules().values().map(|rule| {
+        let keys = config.signing.identities.values().map(|rule| {
             let secret = if config.is_emulated() {
                 None
             } else {
@@ -210,7 +210,7 @@ impl SecretSnapshot {
             secret.map(|name| read(name)).transpose()
         });
         let keys = keys.collect::<Result<Vec<_>, _>>()?;
-        let identities = config.identity_rules().iter().zip(keys).enumerate();
+        let identities = config.signing.identities.iter().zip(keys).enumerate();
         let identities = identities.map(|(index, ((name, rule), key))| {
             let before = last.and_then(|last| last.identities.get(index));
             let new = match before {

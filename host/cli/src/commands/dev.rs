@@ -164,7 +164,7 @@ async fn execute_input(session: &mut DevSession) -> Result<(), Failure> {
 fn greeting(session: &DevSession, targets: &str) -> String {
     let config = session.config();
     let views = config.source.views();
-    let objects: Vec<_> = views.iter().map(|view| view.object.as_str()).collect();
+    let objects: Vec<_> = views.iter().map(|view| view.object.label()).collect();
     let name = objects[0].rsplit('.').next().unwrap_or_default();
     let generic = format!(
         "  CREATE TABLE {name} (id int, name text) WITH (RETAIN HISTORY FOR '1h');\n  INSERT INTO \
@@ -197,7 +197,7 @@ fn statements() -> mpsc::Receiver<std::io::Result<String>> {
                 Ok(0) => is_end = true,
                 // Each attempt lexes the statement from its start, so take all waiting lines first.
                 Ok(_) if stdin.buffer().contains(&b'\n') => continue,
-                Ok(_) => input = input.trim_start_matches('\u{feff}').into(),
+                Ok(_) => input = mz_sink_files::without_bom(&input).into(),
                 Err(error) => return typed.blocking_send(Err(error)),
             }
             while let Some(statement) = take_statement(&mut input, is_end) {

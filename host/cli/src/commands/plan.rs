@@ -82,7 +82,7 @@ fn show(arguments: &Arguments, listing: &Listing) -> Result<(), Failure> {
     for (name, sink) in &listing.sinks {
         let Ok(sink) = sink else { continue };
         let views = sink.config.source.views();
-        let objects: Vec<_> = views.iter().map(|view| view.object.as_str()).collect();
+        let objects: Vec<_> = views.iter().map(|view| view.object.description()).collect();
         let component = sink.component.to_string();
         let watches = watch_connections(sink);
         let fields = json!({

@@ -18,17 +18,16 @@ use crate::dead_letter::TenantDeadLetter;
 use crate::error::ConfigError;
 use crate::expand::Notes;
 use crate::grants::Grants;
-use crate::identity::IdentityRule;
 use crate::json_schema::AnyTable;
 use crate::ledger::{LedgerSettings, LedgerStore};
 use crate::limits::Limits;
 use crate::materialize::{Materialize, SharedMaterialize};
 use crate::parse;
 use crate::postgres::PostgresConnection;
-use crate::rate::{HttpRate, QuotasOnly, RequestQuota};
+use crate::rate::HttpRate;
 use crate::registry::Registry;
 use crate::secrets::SecretSource;
-use crate::signing::{SigningRule, SigningSection};
+use crate::signing::Signing;
 use crate::values::{bytes, duration_or_never};
 
 /// `serve.toml`: the process.
@@ -138,7 +137,6 @@ pub struct Tenant {
     pub materialize: Materialize,
     /// What the sinks may access over HTTP.
     #[serde(default)]
-    #[schemars(with = "crate::grants::GrantsSection")]
     pub grants: Grants,
     /// Settings for additional capabilities, such as `redis`.
     #[serde(default)]
@@ -148,15 +146,9 @@ pub struct Tenant {
     #[serde(default)]
     pub secrets: BTreeMap<String, SecretSource>,
     /// Request signing rules, by name.
-    #[serde(default, deserialize_with = "crate::signing::key_rules")]
+    #[serde(default)]
     #[schemars(with = "BTreeMap<String, crate::signing::Written>")]
-    pub signing: BTreeMap<String, SigningRule>,
-    /// The rules in `[signing]` that have a cloud identity.
-    #[serde(skip)]
-    pub(super) identity_rules: BTreeMap<String, IdentityRule>,
-    /// The quotas in `limits.http_rate`.
-    #[serde(skip)]
-    pub(super) request_quotas: Vec<RequestQuota>,
+    pub signing: Signing,
     /// The PostgreSQL connections, by name.
     #[serde(default)]
     pub postgres: BTreeMap<String, PostgresConnection>,
@@ -194,13 +186,6 @@ pub struct Tenant {
     pub digest: u64,
     #[serde(skip)]
     pub(super) notes: Notes,
-}
-
-/// A second view of a tenant's file, because the released [`Tenant::signing`] cannot hold identities.
-#[derive(Deserialize)]
-struct SigningOnly {
-    #[serde(default)]
-    signing: SigningSection,
 }
 
 /// The number of sinks that a tenant may have unless it sets `sinks`.
@@ -276,6 +261,12 @@ impl Tenant {
                  its own file",
             ));
         }
+        if tenant.materialize.memory_budget.is_some() {
+            return Err(file.invalid(
+                "materialize.memory_budget",
+                "applies to all tenants together; move it to serve.toml",
+            ));
+        }
         tenant.fits_places(file)?;
         let folder = file.path.parent().unwrap_or(Path::new(""));
         for token in [
@@ -289,11 +280,7 @@ impl Tenant {
             token.start_at(folder);
         }
         tenant.capabilities.start_at(folder);
-        let (quotas, _): (QuotasOnly, _) = parse::read_trusted(&file.text, &file.path, env)?;
-        tenant.request_quotas = quotas.into_quotas();
-        let (SigningOnly { signing }, _) = parse::read_trusted(&file.text, &file.path, env)?;
-        tenant.identity_rules = signing.identities;
-        for rule in tenant.identity_rules.values_mut() {
+        for rule in tenant.signing.identities.values_mut() {
             rule.start_at(folder);
             rule.pin_token_url();
         }

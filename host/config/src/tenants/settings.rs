@@ -104,7 +104,7 @@ pub(crate) fn collect(config: &Config, defaults: &str, files: &[(&Path, &str)]) 
         SECTIONS.iter().any(|section| name.starts_with(section)) || SOURCE.contains(&name)
     };
     add(crate::EXAMPLE, &Origin::Default, &has_default);
-    if config.source_section.refuses_gaps() {
+    if config.source.refuses_gaps() {
         add(WITHOUT_GAPS, &Origin::Default, &|_| true);
     }
     add(defaults, &Origin::Default, &|_| true);

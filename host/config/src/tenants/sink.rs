@@ -17,14 +17,14 @@ use super::operator::{Serve, Tenant};
 use super::settings::{self, Setting};
 use crate::admin::Admin;
 use crate::checkpoint::{Checkpoint, CheckpointStore};
-use crate::component::ComponentSection;
-use crate::dead_letter::DeadLetterSection;
+use crate::component::Component;
+use crate::dead_letter::DeadLetter;
 use crate::error::ConfigError;
 use crate::file::{self, Buffer, Commit, Retry};
 use crate::json_schema::AnyTable;
 use crate::ledger::LedgerStore;
-use crate::signing::SigningSection;
-use crate::source::{Source, SourceSection};
+use crate::materialize::Materialize;
+use crate::source::Source;
 use crate::target::TargetSection;
 use crate::{ComponentPlace, Config, HttpRate, Image, VerifySettings, parse, registry};
 
@@ -46,7 +46,7 @@ pub(super) struct SinkFile {
     #[serde(default)]
     component: ComponentFile,
     /// What the sink reads.
-    source: SourceSection,
+    source: Source,
     #[serde(default)]
     commit: Commit,
     #[serde(default)]
@@ -187,7 +187,10 @@ impl SinkFile {
         let file = file::File {
             _version: None,
             sink_id: format!("{}.{}", name.tenant, name.sink),
-            materialize: serve.materialize.with(tenant.materialize),
+            materialize: Materialize {
+                memory_budget: serve.materialize.memory_budget,
+                ..tenant.materialize
+            },
             source: self.source,
             commit: self.commit,
             buffer: Buffer {
@@ -198,7 +201,7 @@ impl SinkFile {
             retry: self.retry,
             verify: self.verify,
             target: self.target,
-            dead_letter: DeadLetterSection {
+            dead_letter: DeadLetter {
                 path: letters.is_none().then(|| folder.join("dead-letters.jsonl")),
                 store: letters,
                 log_key: false,
@@ -206,10 +209,7 @@ impl SinkFile {
             grants: tenant.grants,
             capabilities: tenant.capabilities,
             secrets: tenant.secrets,
-            signing: SigningSection {
-                keys: tenant.signing,
-                identities: tenant.identity_rules,
-            },
+            signing: tenant.signing,
             postgres: tenant.postgres,
             registries: tenant.registries,
             checkpoint: Checkpoint {
@@ -219,7 +219,7 @@ impl SinkFile {
             ledger,
             limits: tenant.limits,
             admin: Admin::default(),
-            component: ComponentSection {
+            component: Component {
                 file: None,
                 image: None,
                 digest: self.component.digest,
@@ -233,7 +233,6 @@ impl SinkFile {
         Ok(Config {
             runner: mz_sink_core::recovery::Runner::Supervisor,
             allowed_objects: Some(tenant.objects),
-            request_quotas: tenant.request_quotas,
             ..Config::new(file, path, false, env)?
         })
     }
@@ -248,22 +247,19 @@ impl SinkFile {
                            the operator to set allow_queries = true";
             return Err(own.invalid("source.query", message));
         }
-        let source = Source::from(self.source.clone());
-        let views = source.views();
-        let Some(view) = views
-            .iter()
-            .find(|view| !objects::allow(&tenant.objects, &view.object))
-        else {
+        let views = self.source.views();
+        let mut names = views.iter().filter_map(|view| view.object.name());
+        let Some(name) = names.find(|name| !objects::allow(&tenant.objects, name)) else {
             return Ok(());
         };
-        let field = match source.object {
+        let field = match self.source.object {
             Some(_) => "source.object",
             None => "source.views",
         };
         let message = format!(
             "{} is not among the tenant's objects ({}); use a fully qualified name \
              (database.schema.object), or ask the operator",
-            mz_sink_message::names::quoted_if_bare(&view.object),
+            mz_sink_message::names::quoted_if_bare(name),
             tenant.objects.join(", ")
         );
         Err(own.invalid(field, message))

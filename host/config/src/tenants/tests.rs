@@ -368,7 +368,7 @@ fn tenant_error(tenant: &str) -> String {
 }
 
 #[test]
-fn deprecated_settings_are_refused_in_tenant_files() {
+fn removed_settings_are_refused_in_tenant_files() {
     for (setting, expected) in [
         ("secrets.a.env = 'A'", "secrets.a.hosts: is missing"),
         (
@@ -379,6 +379,12 @@ fn deprecated_settings_are_refused_in_tenant_files() {
         let error = tenant_error(&format!("{TENANT}grants.http = ['https://h']\n{setting}"));
         assert!(error.contains(expected), "{error}");
     }
+}
+
+#[test]
+fn a_tenant_has_no_memory_budget_of_its_own() {
+    let error = tenant_error(&format!("{TENANT}materialize.memory_budget = '1GiB'"));
+    assert!(error.contains("move it to serve.toml"), "{error}");
 }
 
 #[test]

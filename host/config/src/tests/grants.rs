@@ -4,7 +4,7 @@ use super::*;
 
 #[test]
 fn a_grant_is_a_url_or_a_table_with_one() {
-    let text = "grants = { http_private = [], http = ['https://a', { url = 'https://b', methods = \
+    let text = "grants = { http = ['https://a', { url = 'https://b', methods = \
                 ['GET'], private = ['10.0.0.0/8'] }] }";
     let grants = parse(&format!("{LEAST}{text}")).unwrap().grants.http;
     let [a, b] = &grants[..] else {
@@ -40,7 +40,7 @@ fn a_grant_that_cannot_be_read_is_told_with_its_place() {
 fn a_rate_has_a_number_for_each_thing_that_it_limits() {
     let parsed = |rate: &str| parse(&format!("{LEAST}limits.http_rate = {{ {rate} }}"));
     let some = "requests_per_second = 5, sent_per_second = '1KiB'";
-    let rate = parsed(some).unwrap().limits.http_rate;
+    let rate = parsed(some).unwrap().limits.http_rate.per_second();
     let numbers = [
         rate.requests_per_second,
         rate.sent_per_second,
@@ -68,7 +68,7 @@ fn certificate_files_start_at_the_directory_of_the_configuration() {
         "{LEAST}grants.http = [{{ url = 'https://a', ca_file = 'ca.pem' }}]"
     ))
     .unwrap();
-    assert_eq!(config.grants.tls[0].ca_file, Some("dir/ca.pem".into()));
+    assert_eq!(config.grants.http[0].ca_file, Some("dir/ca.pem".into()));
 }
 
 #[test]
@@ -93,7 +93,7 @@ fn a_rate_can_be_a_quota_for_a_period() {
         ("{}", &[]),
     ] {
         let config = parsed(rate).unwrap();
-        let quotas = config.request_quotas().iter();
+        let quotas = config.limits.http_rate.quota.iter();
         let quotas = quotas.map(|quota| (quota.requests.get(), quota.period.as_secs()));
         assert_eq!(quotas.collect::<Vec<_>>(), expected, "{rate}");
     }

@@ -12,7 +12,7 @@ fn with_rule(settings: &str) -> String {
 }
 
 fn cloud(config: &Config) -> Cloud {
-    config.identity_rules()["r"].cloud.clone()
+    config.signing.identities["r"].cloud.clone()
 }
 
 #[test]
@@ -119,7 +119,7 @@ fn only_the_operator_gives_a_tenant_an_identity() {
     write("tenants/acme.toml", &format!("{tenant}{KEY}"));
     let acme = sink("acme").unwrap();
     assert_ne!(acme.content, before);
-    assert!(sink("other").unwrap().config.identity_rules().is_empty());
+    assert!(sink("other").unwrap().config.signing.identities.is_empty());
 
     // The tenant may have supplied the key, so the key does not choose the endpoint.
     let pinned = Cloud::Google {

@@ -82,6 +82,23 @@ impl ObjectRef {
         Self::Query(sql.trim_start().into())
     }
 
+    /// Returns the object's name, or `None` for a query.
+    pub fn name(&self) -> Option<&str> {
+        match self {
+            Self::Named(name) => Some(name),
+            Self::Query(_) => None,
+        }
+    }
+
+    /// Returns the object's name, or the word `query` followed by the SQL. State files record this
+    /// text and its digest, so it must not change.
+    pub fn description(&self) -> String {
+        match self {
+            Self::Named(name) => name.clone(),
+            Self::Query(sql) => format!("query {sql}"),
+        }
+    }
+
     /// Returns the name to use in messages. A query is just `query`, because messages must not
     /// contain its SQL.
     pub fn label(&self) -> &str {
@@ -168,7 +185,7 @@ impl ObjectName {
     /// # Errors
     /// Returns [`CatalogError::BadName`] if the name is malformed.
     pub fn parse(name: &str) -> Result<Self, CatalogError> {
-        ObjectRef::from_released(name).parse()
+        ObjectRef::Named(name.into()).parse()
     }
 
     /// Returns SQL that lists a superset of the catalog items that match any of `names`.

@@ -99,7 +99,7 @@ pub enum KeyCheck {
 pub enum OnViewError {
     /// Stop the session with an error.
     #[default]
-    #[serde(rename = "stop", alias = "stall")]
+    #[serde(rename = "stop")]
     Stall,
     /// Wait until the view is healthy, and then read it again.
     Wait,
@@ -118,20 +118,24 @@ pub enum OnHistoryLoss {
 }
 
 /// What to do when several rows have the same key.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "kebab-case")]
 pub enum OnKeyViolation {
     /// Put the key into the dead-letter log and leave it out of the target.
     #[default]
     Reject,
     /// Stop the session with an error.
+    #[serde(rename = "stop")]
     Stall,
 }
 
 /// What to do when all retries of a write have failed.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "kebab-case")]
 pub enum OnFailure {
     /// Stop, for an operator to decide.
     #[default]
+    #[serde(rename = "stop")]
     Stall,
     /// Make dead letters of the batch's unacknowledged rows, and continue after it. A snapshot is
     /// never skipped.

@@ -184,7 +184,6 @@ spec:
                   on_failure:
                     description: What to do when all retries of a write have failed.
                     enum:
-                    - stall
                     - stop
                     - skip
                     type: string
@@ -260,15 +259,14 @@ spec:
                     description: What to do when the history since the last commit is lost.
                     enum:
                     - resync
-                    - stall
                     - stop
                     - resnapshot
                     - skip-to-now
                     type: string
                   on_key_violation:
+                    description: What to do when several rows have the same key.
                     enum:
                     - reject
-                    - stall
                     - stop
                     type: string
                   on_new_columns:
@@ -286,7 +284,6 @@ spec:
                   on_view_error:
                     description: What to do when a view produces an error.
                     enum:
-                    - stall
                     - stop
                     - wait
                     type: string
@@ -295,6 +292,7 @@ spec:
                     minLength: 1
                     type: string
                   refollow:
+                    description: Whether to read another object that takes the name, with a new snapshot.
                     type: boolean
                   typed_values:
                     description: >-

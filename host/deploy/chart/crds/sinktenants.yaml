@@ -90,10 +90,14 @@ spec:
                 description: What the sinks may access over HTTP.
                 properties:
                   http:
+                    description: The URLs to which the sink may send requests.
                     items:
                       description: A URL, or a table with a url.
                       properties:
                         ca_file:
+                          description: >-
+                            A PEM file of certificates that are trusted for this server instead of the
+                            system's.
                           properties:
                             secretKeyRef:
                               description: >-
@@ -114,6 +118,7 @@ spec:
                           type: object
                           x-kubernetes-preserve-unknown-fields: true
                         client_cert_file:
+                          description: A PEM file with the client certificate chain for this server.
                           properties:
                             secretKeyRef:
                               description: >-
@@ -134,6 +139,7 @@ spec:
                           type: object
                           x-kubernetes-preserve-unknown-fields: true
                         client_key_file:
+                          description: "The private key of the client certificate. Default: the key in `client_cert_file`."
                           properties:
                             secretKeyRef:
                               description: >-
@@ -154,19 +160,22 @@ spec:
                           type: object
                           x-kubernetes-preserve-unknown-fields: true
                         headers:
+                          description: Headers that the sink may set besides the standard ones.
                           items:
                             type: string
                           type: array
                         methods:
+                          description: "The methods that the sink may use. Default: all."
                           items:
                             type: string
                           type: array
                         private:
+                          description: Address ranges to which the name may lead although they are not public.
                           items:
                             type: string
                           type: array
                         rate:
-                          description: Rate limits per second. An unset field means no limit.
+                          description: Rate limits for requests to this URL.
                           properties:
                             received_per_second:
                               description: Bytes of response bodies, as sent by the server.
@@ -183,19 +192,22 @@ spec:
                           type: object
                           x-kubernetes-preserve-unknown-fields: true
                         trace:
+                          description: Whether the server gets the header `traceparent`.
                           type: boolean
                         url:
+                          description: An origin, with a path where needed.
                           type: string
                       required:
                       - url
                       x-kubernetes-preserve-unknown-fields: true
                     type: array
                   nat64:
+                    description: The prefixes of the NAT64 translators in this network.
                     items:
                       type: string
                     type: array
                   proxy:
-                    description: An egress proxy.
+                    description: The egress proxy for HTTP requests and registries.
                     properties:
                       bypass:
                         description: Hosts that bypass the proxy, including their subdomains.

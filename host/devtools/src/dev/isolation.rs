@@ -23,7 +23,7 @@ pub fn isolate(config: &mut Config, run: &str, folder: &Path) {
         // Otherwise the sink would gain access to it.
         config.postgres.remove(connection);
     }
-    if let Some(store) = config.dead_letter_store.take() {
+    if let Some(store) = config.dead_letter.store.take() {
         config.postgres.remove(&store.connection);
         config.dead_letter.path.get_or_insert_default();
     }
@@ -40,13 +40,13 @@ pub fn isolate(config: &mut Config, run: &str, folder: &Path) {
     config.buffer.dir = Some(folder.to_owned());
     config.provenance.state_directory = Some(folder.join("state"));
     if has_real_target(config) {
-        config.source.views = config.source.views();
-        config.source.object = None;
-        for view in &mut config.source.views {
-            let own = view.object.rsplit('.').next().unwrap_or_default();
+        let mut views = config.source.views();
+        for view in &mut views {
+            let own = view.object.label().rsplit('.').next().unwrap_or_default();
             let name = view.name.as_deref().unwrap_or(own.trim_matches('"'));
             view.name = Some(format!("{run}_{name}"));
         }
+        config.source.set_views(views);
     }
 }
 

@@ -7,7 +7,6 @@ use mz_sink_source::Session;
 
 /// Creates `object`, and returns the lines of the banner that describe it.
 pub(super) async fn create(session: &Session, object: &str, table: &DeclaredTable) -> String {
-    // Nothing is known about the inputs of a query.
     let Some(parts) = split_name(object) else {
         return String::new();
     };

@@ -9,11 +9,10 @@ use serde_json::{Value, json};
 use crate::api::{GROUP, VERSION};
 
 /// Fields that are accepted although the schema omits them.
-const UNLISTED: [(&str, &str, &[&str]); 4] = [
+const UNLISTED: [(&str, &str, &[&str]); 3] = [
     ("Sink", "", &["apiVersion", "kind", "metadata"]),
     ("SinkTenant", "", &["apiVersion", "kind", "metadata"]),
     ("SinkTenant", "spec.", &["version", "expand_env"]),
-    ("SinkTenant", "spec.grants.", &["http_private"]),
 ];
 
 /// Returns the policy for a CRD, and its binding.

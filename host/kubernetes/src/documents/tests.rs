@@ -82,7 +82,7 @@ fn the_mirror_is_a_configuration_directory_that_follows_its_secrets() {
     assert_eq!(config.sink["schema"], "${HOME}");
     assert_eq!(config.dead_letter.path, None);
     assert_eq!(
-        config.dead_letter_store.as_ref().unwrap().connection,
+        config.dead_letter.store.as_ref().unwrap().connection,
         "state"
     );
     let usable: Vec<_> = config.postgres_for_sink().map(|(name, _)| name).collect();

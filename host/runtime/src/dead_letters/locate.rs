@@ -49,7 +49,7 @@ pub async fn locate(
     if let Some(key) = config.provenance.partition.clone() {
         return select_partition(config, key);
     }
-    if config.dead_letter.path.is_none() && config.dead_letter_store.is_none() {
+    if config.dead_letter.path.is_none() && config.dead_letter.store.is_none() {
         return Ok(config);
     }
     let presumed = state::presume(&config);
@@ -158,7 +158,7 @@ async fn move_here(deployment: &Deployment) -> Result<(), Failure> {
 }
 
 fn select_partition(mut config: Config, key: String) -> Result<Config, Failure> {
-    if config.dead_letter_store.is_none() {
+    if config.dead_letter.store.is_none() {
         let failure = Failure::usage("arguments", "--partition needs dead letters in a table");
         return Err(failure.advise("use --file to select another file"));
     }

@@ -87,7 +87,7 @@ pub(crate) fn table(config: &Config) -> Result<Option<DeadLetterTable>, Failure>
 
 /// Like [`table`], but selects the rows whose `sink_id` column equals `key`.
 pub(crate) fn table_at(config: &Config, key: &str) -> Result<Option<DeadLetterTable>, Failure> {
-    let Some(store) = &config.dead_letter_store else {
+    let Some(store) = &config.dead_letter.store else {
         return Ok(None);
     };
     let connect = load::store_connection(config, "dead_letter.store", &store.connection)?;

@@ -174,7 +174,7 @@ impl SourceObject {
     /// # Errors
     /// Returns an error if Materialize is unreachable, or the object cannot be subscribed to.
     pub async fn look_up(name: &str) -> Result<Self, Failure> {
-        let mut found = Self::look_up_all(&[ObjectRef::from_released(name)], false).await?;
+        let mut found = Self::look_up_all(&[ObjectRef::Named(name.into())], false).await?;
         Ok(found.remove(0))
     }
 

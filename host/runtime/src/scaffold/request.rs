@@ -60,7 +60,7 @@ impl Request<'_> {
             None => (
                 self.objects
                     .iter()
-                    .map(|object| ObjectRef::from_released(object))
+                    .map(|object| ObjectRef::Named(object.clone()))
                     .collect(),
                 "--from",
             ),
@@ -293,7 +293,7 @@ impl Request<'_> {
             }
         }
         lines.extend_from_slice(&configured.summary);
-        // A dot in `--name` is only a warning, because released versions accept such a name.
+        // A dot in `--name` is only a warning, because the target may accept such a name.
         if let Some((_, name)) = self.query
             && let Some((schema, table)) = name.rsplit_once('.')
             && configured.config.postgres_for_sink().next().is_some()

@@ -71,7 +71,7 @@ impl Configured {
         };
         let database = |name: &String| address::database(config, name);
         let dead_letter_database =
-            (config.dead_letter_store.as_ref()).map(|store| database(&store.connection));
+            (config.dead_letter.store.as_ref()).map(|store| database(&store.connection));
         Self {
             has_one_database: config.ledger.connection().map(database) == dead_letter_database,
             relative_address: dead_letter_database
@@ -96,7 +96,7 @@ impl Configured {
             command_line: config.provenance.command_line.clone(),
             routes: Routes::default(),
             objects: (config.source.views().into_iter())
-                .map(|view| view.object)
+                .map(|view| view.object.description())
                 .collect(),
             base_location: address::of_base_location(config),
             fresh_identity: Hex(
@@ -178,7 +178,7 @@ impl Facts {
         } else {
             path
         };
-        let is_named = file.is_some() || config.dead_letter_store.is_some();
+        let is_named = file.is_some() || config.dead_letter.store.is_some();
         Self {
             sink,
             origin: Origin::default(),

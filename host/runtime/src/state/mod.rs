@@ -72,7 +72,7 @@ pub fn keep_by_default(config: &mut Config) {
 }
 
 fn lacks_dead_letter_store(config: &Config) -> bool {
-    config.dead_letter.path.is_none() && config.dead_letter_store.is_none()
+    config.dead_letter.path.is_none() && config.dead_letter.store.is_none()
 }
 
 /// The best guess at where a sink's dead letters are, made without reading its checkpoint.
@@ -429,7 +429,7 @@ impl State {
             .source
             .views()
             .into_iter()
-            .map(|view| view.object)
+            .map(|view| view.object.description())
             .collect()
     }
 }

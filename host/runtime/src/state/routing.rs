@@ -127,11 +127,11 @@ impl Routes {
         };
         let mut routes = Self::default();
         for view in config.source.views() {
-            let setting = match ObjectRef::from_released(&view.object) {
+            let setting = match view.object {
                 ObjectRef::Query(_) => QUERY,
                 ObjectRef::Named(_) => OBJECT,
             };
-            let source = [(setting.into(), digest(&view.object))].into();
+            let source = [(setting.into(), digest(&view.object.description()))].into();
             let name = view.name_in_sink().unwrap_or_default();
             routes.current.views.insert(name, source);
         }

@@ -26,7 +26,11 @@ pub fn sink_info(worker: &Worker, settings: Vec<Setting>) -> SinkInfo {
     let Deployment {
         config, inspection, ..
     } = worker.deployment();
-    let objects = config.source.views().into_iter().map(|view| view.object);
+    let objects = config
+        .source
+        .views()
+        .into_iter()
+        .map(|view| view.object.description());
     SinkInfo {
         component: format!("{} {}", inspection.name, inspection.version),
         guarantee: worker.guarantee().into(),

@@ -36,7 +36,7 @@ impl SinkOperations {
                 return Ok(json!({ "message": NO_DEAD_LETTERS }));
             }
             // A worker locks its dead-letter file, but not a table.
-            needs_stop = sink.config.dead_letter_store.is_none();
+            needs_stop = sink.config.dead_letter.store.is_none();
         }
         let _held = match record.clone() {
             Some(record) if needs_stop => Some(HoldGuard::stop(record).await?),
@@ -107,7 +107,7 @@ fn prepare(SinkSpec { config, .. }: &SinkSpec, command: &mut Command) -> Result<
             options.memory = options.memory.clamp(1 << 20, VERIFY_MEMORY);
         }
         Command::ListDeadLetters | Command::ShowDeadLetter(_) | Command::Discard(_) => {
-            if config.dead_letter_store.is_none() && dead_letters::configured_path(config).is_err()
+            if config.dead_letter.store.is_none() && dead_letters::configured_path(config).is_err()
             {
                 return Err(Failure::usage("not-kept", "dead letters are not stored")
                     .advise_with("set {}", [setting("dead_letter.path")]));

@@ -167,7 +167,7 @@ impl Executor {
             None => dead_letters::locate(sink.component(), sink.config.clone(), for_update).await?,
         };
         self.located.take_if(|_| for_update);
-        if config.dead_letter_store.is_none() && !dead_letters::configured_path(&config)?.exists() {
+        if config.dead_letter.store.is_none() && !dead_letters::configured_path(&config)?.exists() {
             return Ok(None);
         }
         if access == Access::List {

@@ -241,7 +241,7 @@ async fn an_object_that_cannot_be_read_is_named_with_the_remedy() {
     let stalls = edited(
         &named(&short),
         "[source]",
-        "[source]\non_history_loss = 'stall'",
+        "[source]\non_history_loss = 'stop'",
     );
     refused(&world, &stalls, 1, &says).await;
 

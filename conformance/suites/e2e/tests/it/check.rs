@@ -355,7 +355,7 @@ async fn what_a_checkpoint_means_for_a_run_is_told() {
     control.compact(&table.name, now).unwrap();
     let lost = findings(&world, &config).await;
     has(&lost, "resume", "warning", "only the difference");
-    let stalls = edited(&config, "[source]", "[source]\non_history_loss = 'stall'");
+    let stalls = edited(&config, "[source]", "[source]\non_history_loss = 'stop'");
     let lost = findings(&world, &stalls).await;
     has(&lost, "resume", "error", "on_history_loss");
     let policy = edited(

@@ -161,7 +161,7 @@ async fn what_changed_while_the_history_was_lost_is_skipped_on_demand() {
     lose_history(&world, &control, &table).await;
 
     let ended = world
-        .host_with(&source(&config, "on_history_loss = \"stall\""))
+        .host_with(&source(&config, "on_history_loss = \"stop\""))
         .unwrap()
         .end(PATIENCE)
         .await
@@ -311,7 +311,7 @@ async fn a_key_of_several_rows_is_a_dead_letter_or_the_end() {
     assert_eq!(letters[0]["change"]["row"]["k"], 1);
     host.kill_9().unwrap();
 
-    let stalling = source(&config, "on_key_violation = \"stall\"");
+    let stalling = source(&config, "on_key_violation = \"stop\"");
     let mut host = world.host_with(&stalling).unwrap();
     let now = world.now(&table).await.unwrap();
     world.committed(now, &mut host).await.unwrap();

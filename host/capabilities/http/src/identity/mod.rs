@@ -65,7 +65,7 @@ pub(crate) fn rule(
 /// Obtains credentials for each rule that has an identity.
 pub(crate) async fn check(config: &Config) -> Vec<Finding> {
     let mut findings = Vec::new();
-    for (name, settings) in config.identity_rules() {
+    for (name, settings) in &config.signing.identities {
         findings.push(match obtain(config, name, settings).await {
             Ok(()) => Finding::ok("identity", name, "credentials were obtained"),
             Err(error) => Finding::bad("identity", name, Level::Error, error),

@@ -263,7 +263,12 @@ fn only_public_endpoints_are_reached_through_the_proxy() {
         );
         let text = text.replace("URL", "http://127.0.0.1:2");
         let config = Config::parse(&text, "f".as_ref(), |_| None).unwrap();
-        let provider = Provider::new(&config.identity_rules()["r"].cloud, "s", None, Some(&proxy));
+        let provider = Provider::new(
+            &config.signing.identities["r"].cloud,
+            "s",
+            None,
+            Some(&proxy),
+        );
         assert_eq!(provider.unwrap().proxy.is_some(), uses_proxy);
     }
 }

@@ -1,6 +1,6 @@
 use std::time::Duration;
 
-use crate::catalog::{BatchLookUp, LookUpResult, ObjectName, ObjectRef, Refresh, Table};
+use crate::catalog::{BatchLookUp, LookUpResult, ObjectRef, Refresh, Table};
 use crate::server_error::{ErrorKind, ServerError};
 use crate::statements::{self, Isolation};
 
@@ -88,10 +88,8 @@ impl Catalog {
         }
     }
 
-    fn look_up(&mut self, objects: &[&str]) -> Vec<LookUpResult> {
-        let names = objects
-            .iter()
-            .map(|object| ObjectName::parse(object).unwrap());
+    fn look_up(&mut self, objects: &[ObjectRef]) -> Vec<LookUpResult> {
+        let names = objects.iter().map(|object| object.parse().unwrap());
         let mut batch = BatchLookUp::new(names.collect());
         for _ in 0..200 {
             let sql = batch.query();
@@ -116,26 +114,35 @@ impl Catalog {
         panic!("the lookup does not end");
     }
 
-    fn shard(&mut self, object: &str) -> String {
+    fn shard(&mut self, object: ObjectRef) -> String {
         let found = self.look_up(&[object]).remove(0).unwrap();
         found.object.shard.unwrap()
     }
 
-    fn error(&mut self, object: &str) -> String {
+    fn error(&mut self, object: ObjectRef) -> String {
         self.look_up(&[object]).remove(0).unwrap_err().to_string()
     }
 }
 
-const QUERY: &str = "query SELECT 1";
+fn named(name: &str) -> ObjectRef {
+    ObjectRef::Named(name.into())
+}
+
+fn query() -> ObjectRef {
+    ObjectRef::query("SELECT 1")
+}
 
 #[test]
 fn a_view_has_the_frontier_and_the_schedule_of_the_stored_objects_that_it_reads() {
-    let found = Catalog::new(&[]).look_up(&["outer"]).remove(0).unwrap();
+    let found = Catalog::new(&[])
+        .look_up(&[named("outer")])
+        .remove(0)
+        .unwrap();
     assert_eq!(found.object.shard.as_deref(), Some("view:u5"));
     assert_eq!(found.object.frontiers.unwrap().write, 900);
     assert_eq!(found.refresh, Refresh::Every(Duration::from_secs(86_400)));
 
-    let found = Catalog::new(&["u2", "u5"]).look_up(&[QUERY]).remove(0);
+    let found = Catalog::new(&["u2", "u5"]).look_up(&[query()]).remove(0);
     let found = found.unwrap();
     assert_eq!(found.object.frontiers.unwrap().write, 200);
     assert_eq!(found.refresh, Refresh::OnCommit);
@@ -144,30 +151,27 @@ fn a_view_has_the_frontier_and_the_schedule_of_the_stored_objects_that_it_reads(
 #[test]
 fn the_identity_of_a_query_changes_with_its_text_and_with_the_history_behind_each_name() {
     let both = || Catalog::new(&["u1", "u2"]);
-    let stored = both().shard(QUERY);
+    let stored = both().shard(query());
     // Checkpoints store this digest, so it must never change.
     assert_eq!(stored, "query:f35c54ea3962dc49ff33978bf937d5a9");
-    assert_eq!(
-        both().shard(&ObjectRef::query(" SELECT 1;\n").to_released()),
-        stored
-    );
-    assert_ne!(both().shard("query SELECT 2"), stored);
+    assert_eq!(both().shard(ObjectRef::query(" SELECT 1;\n")), stored);
+    assert_ne!(both().shard(ObjectRef::query("SELECT 2")), stored);
 
     let mut swapped = both();
     swapped.items[0][2] = "green";
     swapped.items[1][2] = "blue";
-    assert_ne!(swapped.shard(QUERY), stored);
+    assert_ne!(swapped.shard(query()), stored);
 
     let mut replaced = Catalog::new(&["u1", "u8"]);
     replaced.items[1][0] = "u8";
-    assert_eq!(replaced.shard(QUERY), stored, "the shard is the same");
+    assert_eq!(replaced.shard(query()), stored, "the shard is the same");
 }
 
 #[test]
 fn a_swap_during_the_lookup_starts_it_again() {
     let mut catalog = Catalog::new(&["u1"]);
     catalog.reads_later = Some(vec!["u2"]);
-    let found = catalog.look_up(&[QUERY]).remove(0).unwrap();
+    let found = catalog.look_up(&[query()]).remove(0).unwrap();
     assert_eq!(found.object.sql_name(), "(SELECT k FROM [u2 AS a.b])");
     assert_eq!(found.named()[0].name(), "db.green.t");
 }
@@ -175,7 +179,7 @@ fn a_swap_during_the_lookup_starts_it_again() {
 #[test]
 fn a_query_is_refused_unless_everything_that_it_reads_is_known_and_allowed() {
     let restricted = |reads: &[&'static str], patterns: &[String]| {
-        let found = Catalog::new(reads).look_up(&[QUERY]).remove(0).unwrap();
+        let found = Catalog::new(reads).look_up(&[query()]).remove(0).unwrap();
         found
             .restrict(Some(patterns))
             .map_err(|error| error.to_string())
@@ -186,8 +190,8 @@ fn a_query_is_refused_unless_everything_that_it_reads_is_known_and_allowed() {
     assert!(error.contains("reads db.green.t, which is not"), "{error}");
     let error = restricted(&["u1"], &[]).unwrap_err();
     assert!(error.contains("not among"), "{error}");
-    assert!(Catalog::new(&[]).error(QUERY).contains("reads no object"));
-    assert!(Catalog::new(&["u1", "u7"]).error(QUERY).contains("yet"));
+    assert!(Catalog::new(&[]).error(query()).contains("reads no object"));
+    assert!(Catalog::new(&["u1", "u7"]).error(query()).contains("yet"));
 
     for (more, expected) in [
         (r#""Global": { "System": 4 }"#, "system catalog"),
@@ -196,17 +200,21 @@ fn a_query_is_refused_unless_everything_that_it_reads_is_known_and_allowed() {
     ] {
         let mut catalog = Catalog::new(&["u1"]);
         catalog.more_in_plan = more;
-        assert!(catalog.error(QUERY).contains(expected), "{more}");
+        assert!(catalog.error(query()).contains(expected), "{more}");
     }
-    let forged = format!("{QUERY}\0[\"*\"]");
-    for object in [&forged, "query SELECT 1; DROP TABLE t", "query "] {
-        assert!(ObjectName::parse(object).is_err(), "{object}");
+    for sql in ["SELECT 1\0[\"*\"]", "SELECT 1; DROP TABLE t", ""] {
+        assert!(ObjectRef::query(sql).parse().is_err(), "{sql}");
     }
+    assert!(named("query SELECT 1").parse().is_err());
 }
 
 #[test]
 fn an_invalid_query_does_not_fail_its_batch() {
-    let results = Catalog::new(&["u1"]).look_up(&["query TABLE nowhere", "blue.t", QUERY]);
+    let results = Catalog::new(&["u1"]).look_up(&[
+        ObjectRef::query("TABLE nowhere"),
+        named("blue.t"),
+        query(),
+    ]);
     let error = results[0].as_ref().unwrap_err().to_string();
     assert!(error.contains("there is no \"nowhere\""), "{error}");
     assert!(results[1].is_ok() && results[2].is_ok());
@@ -214,7 +222,7 @@ fn an_invalid_query_does_not_fail_its_batch() {
 
 #[test]
 fn a_hold_reads_at_most_one_object_and_never_a_plain_view() {
-    let hold = |objects: &[&str]| {
+    let hold = |objects: &[ObjectRef]| {
         let found = Catalog::new(&[]).look_up(objects).into_iter().flatten();
         let targets: Vec<_> = found.flat_map(|resolved| resolved.hold_targets()).collect();
         let [_, sql] =
@@ -222,18 +230,21 @@ fn a_hold_reads_at_most_one_object_and_never_a_plain_view() {
         sql.replace('"', "")
     };
     assert_eq!(
-        hold(&["outer", "blue.t"]),
+        hold(&[named("outer"), named("blue.t")]),
         "SELECT mz_now() FROM db.blue.t WHERE true OR EXISTS (SELECT FROM db.x.outer) LIMIT 1"
     );
     assert_eq!(
-        hold(&["outer"]),
+        hold(&[named("outer")]),
         "SELECT mz_now() WHERE true OR EXISTS (SELECT FROM db.x.outer) LIMIT 1"
     );
 }
 
 #[test]
 fn the_keys_of_a_plan_with_common_subexpressions_are_those_of_its_result() {
-    let mut found = Catalog::new(&[]).look_up(&["outer"]).remove(0).unwrap();
+    let mut found = Catalog::new(&[])
+        .look_up(&[named("outer")])
+        .remove(0)
+        .unwrap();
     for (keys, is_proved) in [("([0])", true), ("()", false)] {
         let plan = format!(
             "Explained Query:\n  With\n    cte l0 =\n      Distinct // {{ arity: 1, keys: \"([0])\" }}\n  \

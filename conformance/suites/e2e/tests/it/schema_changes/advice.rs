@@ -42,7 +42,7 @@ const NO_FOLLOW: Action = Edit(FOLLOW, STOP);
 const SAME: Action = Swap(COLUMNS, "(3, 'c', 1)");
 const WIDER: Action = Swap("k int, n bigint, w text", "(2, 5000000000, 'w')");
 const INSERT: Action = Source("INSERT INTO blue.t VALUES (3, 'a', -1)");
-const STALL: &str = "source.on_history_loss = 'stall'";
+const STOP_AT_GAP: &str = "source.on_history_loss = 'stop'";
 const REJECT: Action = Sink("on_violation = 'reject'");
 const REPLACE: Action = Sink("on_existing = 'replace'");
 const DELETE_DOCUMENT: Action = Http("POST", "/checkpoints", r#"{"deletes": ["e2e"]}"#);
@@ -64,12 +64,12 @@ const HOST: &[&[Action]] = &[
       Source("CREATE TABLE blue.t (k int, v text, n int) WITH (RETAIN HISTORY FOR '1h')"),
       Set("source.refollow = true")],
     &[INSERT, LoseHistory],
-    &[Set(STALL), INSERT, LoseHistory, Stops("history-lost", "resnapshot"), AdvisedCommand],
-    &[Set(STALL), INSERT, LoseHistory, Stops("history-lost", "on_history_loss"), Edit("'stall'", "'resync'")],
+    &[Set(STOP_AT_GAP), INSERT, LoseHistory, Stops("history-lost", "resnapshot"), AdvisedCommand],
+    &[Set(STOP_AT_GAP), INSERT, LoseHistory, Stops("history-lost", "on_history_loss"), Edit("'stop'", "'resync'")],
     &[Set(STOP_AT_ERROR), Poison, Stops("stream-poisoned", "resnapshot"), Cure, AdvisedCommand],
     &[Set(STOP_AT_ERROR), Poison, Stops("stream-poisoned", "on_view_error"), Cure,
       Edit(STOP_AT_ERROR, "source.on_view_error = 'wait'")],
-    &[Set("source.on_key_violation = 'stall'"), Source("INSERT INTO blue.t VALUES (3, 'x', 1), (3, 'y', 1)"),
+    &[Set("source.on_key_violation = 'stop'"), Source("INSERT INTO blue.t VALUES (3, 'x', 1), (3, 'y', 1)"),
       Stops("key-violation", "make the key unique"), Source("DELETE FROM blue.t WHERE v = 'x'"), AdvisedCommand],
     &[Source("CREATE INDEX i ON blue.t (k)"), Stops("indexed-target", "drop the index"), Source("DROP INDEX blue.i")],
 ];

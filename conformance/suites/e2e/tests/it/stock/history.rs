@@ -135,7 +135,7 @@ async fn explicit_settings_still_stall_when_history_is_lost() {
     stop(s.run("t", ROWS).await).await;
     s.sql(CHANGE).await;
     s.history_lost().await;
-    s.configure(&[TABLE, allow, "source.on_history_loss = 'stall'"]);
+    s.configure(&[TABLE, allow, "source.on_history_loss = 'stop'"]);
     s.command("run", 3).await;
     assert_eq!(s.rows("t").await, ROWS);
 }

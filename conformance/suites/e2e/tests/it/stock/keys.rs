@@ -79,7 +79,7 @@ async fn a_duplicate_in_the_snapshot_is_restored_after_a_reconnect() {
 #[ignore = "needs PostgreSQL"]
 async fn a_watched_key_can_stall_the_sink() {
     let s = Scenario::start().await;
-    s.configure(&[TABLE, "source.on_key_violation = 'stall'"]);
+    s.configure(&[TABLE, "source.on_key_violation = 'stop'"]);
     let host = s.run("t", ROWS).await;
     s.sql(ADD_TWIN).await;
     exits(host, 3).await;

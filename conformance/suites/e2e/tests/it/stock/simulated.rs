@@ -258,7 +258,7 @@ async fn an_event_sink_that_would_stall_is_refused_unless_the_user_opts_in() {
     let config = world
         .config_for(&guest("events").unwrap(), &table, &receiver.url(), &sink)
         .unwrap();
-    let config = edited(&config, "[source]", "[source]\non_history_loss = 'stall'");
+    let config = edited(&config, "[source]", "[source]\non_history_loss = 'stop'");
     let run = |config: &str| spawn("run", "events", &world.config_file(config).unwrap());
     let output = exits(run(&config), 1).await;
     assert!(output.contains("allow_short_retention"), "{output}");

@@ -43,13 +43,13 @@ macro_rules! cases {
 }
 
 cases! {
-    readme_config_of_c238115_resumes: turbopuffer("c238115", "readme", &["without hosts"]);
-    turbopuffer_of_c238115_resumes: turbopuffer("c238115", "views", &["without hosts", "grants.http_private"]);
+    readme_config_of_c238115_resumes: turbopuffer("c238115", "readme");
+    turbopuffer_of_c238115_resumes: turbopuffer("c238115", "views");
     example_config_of_c238115_loads: example_config("c238115");
 
-    readme_config_of_74a59a7_resumes: turbopuffer("74a59a7", "readme", &[]);
-    turbopuffer_of_74a59a7_resumes: turbopuffer("74a59a7", "views", &[]);
-    tenant_of_74a59a7_resumes: turbopuffer("74a59a7", "serve", &[]);
+    readme_config_of_74a59a7_resumes: turbopuffer("74a59a7", "readme");
+    turbopuffer_of_74a59a7_resumes: turbopuffer("74a59a7", "views");
+    tenant_of_74a59a7_resumes: turbopuffer("74a59a7", "serve");
     postgres_of_74a59a7_resumes: views("74a59a7", "postgres");
     opensearch_of_74a59a7_resumes: views("74a59a7", "opensearch");
     file_checkpoint_of_74a59a7_resumes: events("74a59a7", "file");
@@ -58,9 +58,9 @@ cases! {
     plan_of_74a59a7_applies: plan("74a59a7");
     stream_of_74a59a7_plays: stream("74a59a7");
 
-    readme_config_of_fee698d_resumes: turbopuffer("fee698d", "readme", &[]);
-    turbopuffer_of_fee698d_resumes: turbopuffer("fee698d", "views", &[]);
-    tenant_of_fee698d_resumes: turbopuffer("fee698d", "serve", &[]);
+    readme_config_of_fee698d_resumes: turbopuffer("fee698d", "readme");
+    turbopuffer_of_fee698d_resumes: turbopuffer("fee698d", "views");
+    tenant_of_fee698d_resumes: turbopuffer("fee698d", "serve");
     postgres_of_fee698d_resumes: views("fee698d", "postgres");
     opensearch_of_fee698d_resumes: views("fee698d", "opensearch");
     redis_of_fee698d_resumes: redis("fee698d");
@@ -74,9 +74,9 @@ cases! {
     plan_of_fee698d_applies: plan("fee698d");
     stream_of_fee698d_plays: stream("fee698d");
 
-    readme_config_of_71a3aa4_resumes: turbopuffer("71a3aa4", "readme", &[]);
-    turbopuffer_of_71a3aa4_resumes: turbopuffer("71a3aa4", "views", &[]);
-    tenant_of_71a3aa4_resumes: turbopuffer("71a3aa4", "serve", &[]);
+    readme_config_of_71a3aa4_resumes: turbopuffer("71a3aa4", "readme");
+    turbopuffer_of_71a3aa4_resumes: turbopuffer("71a3aa4", "views");
+    tenant_of_71a3aa4_resumes: turbopuffer("71a3aa4", "serve");
     postgres_of_71a3aa4_resumes: views("71a3aa4", "postgres");
     opensearch_of_71a3aa4_resumes: views("71a3aa4", "opensearch");
     redis_of_71a3aa4_resumes: redis("71a3aa4");
@@ -102,9 +102,9 @@ cases! {
     tables_of_71a3aa4_keep_their_owner: state::postgres_ownership("71a3aa4");
     redis_keys_of_71a3aa4_keep_their_owner: state::redis_ownership("71a3aa4");
 
-    readme_config_of_8e1675f_resumes: turbopuffer("8e1675f", "readme", &[]);
-    typed_tenant_namespaces_of_8e1675f_resume: turbopuffer("8e1675f", "tenants", &[]);
-    tenant_of_8e1675f_resumes: turbopuffer("8e1675f", "serve", &[]);
+    readme_config_of_8e1675f_resumes: turbopuffer("8e1675f", "readme");
+    typed_tenant_namespaces_of_8e1675f_resume: turbopuffer("8e1675f", "tenants");
+    tenant_of_8e1675f_resumes: turbopuffer("8e1675f", "serve");
     postgres_of_8e1675f_resumes: views("8e1675f", "postgres");
     opensearch_of_8e1675f_resumes: views("8e1675f", "opensearch");
     redis_of_8e1675f_resumes: redis("8e1675f");
@@ -206,6 +206,9 @@ async fn restore(case: &Path, component: &Path) -> Deployment {
     deployment.execute(BEFORE_UPGRADE).await.unwrap();
     deployment.install(&case.join("config")).unwrap();
     deployment.install(&case.join("state")).unwrap();
+    if case.starts_with(fixtures("c238115")) {
+        bind_grants_to_their_server(&deployment.path("mz-wasm-sink.toml"));
+    }
     if case.join("config/tenants").exists() {
         // Otherwise each `serve` would compile the component again.
         let cache = format!("cache_dir = {:?}", e2e::cache(component).unwrap());
@@ -237,6 +240,22 @@ async fn restore(case: &Path, component: &Path) -> Deployment {
         deployment.redis.query::<()>(&command).await.unwrap();
     }
     deployment
+}
+
+/// Takes the upgrade steps for `grants.http_private` and for a secret without `hosts`, in a
+/// configuration with one granted URL and one secret.
+fn bind_grants_to_their_server(path: &str) {
+    let mut config = fs::read_to_string(path).unwrap();
+    let (_, rest) = config.split_once("http = [").unwrap();
+    let url = rest.split_once(']').unwrap().0.to_owned();
+    let ranges = "[\"127.0.0.0/8\"]";
+    config = config.replace(
+        &format!("http = [{url}]\nhttp_private = {ranges}"),
+        &format!("http = [{{ url = {url}, private = {ranges} }}]"),
+    );
+    let secret = "[secrets.turbopuffer_api_key]";
+    let config = edited(&config, secret, &format!("{secret}\nhosts = [{url}]"));
+    fs::write(path, config).unwrap();
 }
 
 /// Advances the clock until the log has `expected`, because only a later time can end a snapshot.
@@ -317,14 +336,10 @@ async fn upgrade(case: &Path, component: &Path) -> String {
 }
 
 /// Upgrades the program alone, and then both the program and the component.
-async fn turbopuffer(commit: &str, case: &str, deprecated: &[&str]) {
+async fn turbopuffer(commit: &str, case: &str) {
     let release = fixtures(commit);
     for component in [release.join("turbopuffer.wasm"), component().unwrap()] {
-        let log = upgrade(&release.join(format!("turbopuffer-{case}")), &component).await;
-        for setting in deprecated {
-            assert_contains(&log, &format!("{setting} is deprecated"));
-        }
-        assert_eq!(log.contains("deprecated"), !deprecated.is_empty(), "{log}");
+        upgrade(&release.join(format!("turbopuffer-{case}")), &component).await;
     }
 }
 
@@ -390,7 +405,10 @@ async fn example_config(commit: &str) {
     let deployment = start(&component().unwrap()).await;
     let example = fs::read_to_string(fixtures(commit).join("example.toml")).unwrap();
     let url = "postgres://materialize@localhost:6875/materialize";
-    let config = edited(&example, url, deployment.world.url());
+    // These edits are upgrade steps.
+    let config = edited(&example, url, deployment.world.url())
+        .replace("\"stall\"", "\"stop\"")
+        .replace("http_private = []", "");
     fs::write(deployment.path("mz-wasm-sink.toml"), config).unwrap();
     deployment.sink_command(&["inspect"]).await.unwrap();
 }
