@@ -37,6 +37,7 @@ pub trait Columns: Sized {
     /// `mz:columns`.
     fn declaration() -> BTreeMap<&'static str, String>;
 
+    /// Converts a row that has the declared columns.
     fn from_row(row: &RawRow) -> Result<Self>;
 }
 
@@ -46,17 +47,22 @@ pub trait Columns: Sized {
             Vec or BTreeMap of those"
 )]
 pub trait Field: Sized {
+    /// Whether the column may be NULL.
     const NULLABLE: bool = false;
 
+    /// The SQL type that a column of this Rust type has by default.
     fn sql_type() -> String;
 
+    /// Parses a typed JSON value. Returns `None` if it does not fit this type.
     fn from_json(json: &str) -> Option<Self>;
 
+    /// Returns the column's definition in the declaration, with `sql_type` in place of the default.
     fn definition(sql_type: Option<&str>) -> String {
         let constraint = if Self::NULLABLE { "" } else { " not null" };
         sql_type.map_or_else(Self::sql_type, String::from) + constraint
     }
 
+    /// Reads `column` from `row`.
     fn read(row: &RawRow, column: &str) -> Result<Self> {
         let value = row.get(column).and_then(|json| Self::from_json(json.get()));
         value.ok_or_else(|| {

@@ -47,20 +47,25 @@ pub struct DeadLetterCount {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Evidence {
+    /// The facts that decide the verdict.
     pub facts: Facts,
     /// The error that keeps the sink from delivering, or else its last one.
     pub error: Option<Message>,
     /// Whether the sink has not advanced since that error.
     pub is_error_current: bool,
+    /// Whether changes are buffered in memory or on disk.
     pub has_pending_changes: bool,
     /// Why the views themselves are old.
     pub stale: Option<String>,
     /// The rows of the current load that are done, and all of its rows.
     pub load: Option<(u64, u64)>,
+    /// Whether a rate limit or a quota slows the sink down.
     pub is_throttled: bool,
+    /// Why the sink's current files are not in effect.
     pub refused_change: Option<Message>,
     /// The result of the last comparison.
     pub verification: Option<Message>,
+    /// Whether the reporting process stands by for another one.
     pub is_standby: bool,
     /// The name of the process that writes the sink, if that is not the reporting one.
     pub active_process: Option<String>,

@@ -48,6 +48,7 @@ pub(crate) struct TenantDeadLetter {
 }
 
 impl crate::Config {
+    /// Sets `dead_letter.path` to the host's default. See [`Self::has_default_dead_letters`].
     pub fn set_default_dead_letters(&mut self, path: Option<PathBuf>) {
         self.dead_letter.path.clone_from(&path);
         self.default_dead_letters = path;

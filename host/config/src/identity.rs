@@ -27,13 +27,18 @@ pub struct IdentityRule {
 pub enum Cloud {
     /// Signature Version 4 with temporary credentials.
     Aws {
+        /// The source of the credentials.
         identity: AwsIdentity,
+        /// The region, such as `eu-west-1`.
         region: String,
+        /// The service, such as `sqs`.
         service: String,
     },
     /// An OAuth access token.
     Google {
+        /// The source of the token.
         identity: GoogleIdentity,
+        /// The OAuth scopes that the token is requested for.
         scopes: Vec<String>,
     },
 }
@@ -43,13 +48,18 @@ pub enum Cloud {
 pub enum AwsIdentity {
     /// `AssumeRoleWithWebIdentity` at the STS in `url`.
     WebIdentity {
+        /// The role to assume.
         role_arn: String,
+        /// The file with the token that proves the identity.
         token_file: PathBuf,
+        /// The STS endpoint.
         url: Url,
     },
     /// The credential endpoint of ECS or EKS Pod Identity.
     Container {
+        /// The credential endpoint.
         url: Url,
+        /// The file with the endpoint's authorization token.
         token_file: Option<PathBuf>,
     },
 }
@@ -58,13 +68,24 @@ pub enum AwsIdentity {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum GoogleIdentity {
     /// A JSON key file in a secret. With `url`, a key that has another `token_uri` is refused.
-    ServiceAccount { secret: String, url: Option<Url> },
+    ServiceAccount {
+        /// The name of the secret.
+        secret: String,
+        /// The token endpoint.
+        url: Option<Url>,
+    },
     /// The metadata server.
-    WorkloadIdentity { url: Url },
+    WorkloadIdentity {
+        /// The address of the metadata server.
+        url: Url,
+    },
     /// A token exchange at the STS in `url`.
     Federation {
+        /// The provider of the workload identity pool.
         audience: String,
+        /// The file with the token that proves the identity.
         token_file: PathBuf,
+        /// The STS endpoint.
         url: Url,
     },
 }

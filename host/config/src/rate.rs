@@ -30,7 +30,9 @@ pub struct HttpRate {
 /// At most `requests` requests in any `period`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RequestQuota {
+    /// The most requests.
     pub requests: NonZeroU32,
+    /// The length of the sliding window.
     pub period: Duration,
 }
 

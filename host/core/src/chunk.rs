@@ -245,6 +245,7 @@ impl ColumnData {
         }
     }
 
+    /// Keeps only the first `rows` values.
     pub fn truncate(&mut self, rows: usize) {
         self.values.truncate(rows);
         if let Some(bits) = &mut self.validity {

@@ -19,7 +19,9 @@ pub type Meter = Arc<dyn Fn() -> Traffic + Send + Sync>;
 pub struct Hooks {
     /// The mode in which the host stores the sink's checkpoint, unless the sink does that itself.
     pub hosted_mode: Option<DeliveryMode>,
+    /// Reads the sink's request counters.
     pub meter: Option<Meter>,
+    /// Sets the deadline after which the sink may send no more requests.
     pub gate: Option<Gate>,
     /// The sink's state in the host, such as its ledger and dead letters.
     pub state: Option<Arc<dyn SinkState>>,

@@ -43,8 +43,10 @@ pub enum Process {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum CheckpointState {
+    /// The checkpoint was not read.
     #[default]
     Unread,
+    /// No checkpoint is stored.
     Missing,
     /// The first snapshot is not committed.
     Uncommitted,
@@ -62,15 +64,19 @@ pub enum CheckpointState {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Facts {
+    /// What is known about the sink's process.
     pub process: Process,
+    /// The state of the checkpoint.
     pub checkpoint: CheckpointState,
     /// The time since the target last had every change. `None` before the first commit.
     pub lag: Option<Duration>,
     /// The result of [`stuck`](crate::stuck) for the worker's timers.
     pub stuck: Option<StuckReason>,
+    /// Whether the worker is retrying an error.
     pub is_retrying: bool,
     /// Whether the current worker has delivered nothing since it started.
     pub is_new_worker: bool,
+    /// Whether one of the sink's views does not exist.
     pub lacks_view: bool,
     /// Whether a view has stopped advancing in Materialize.
     pub is_stale: bool,
@@ -86,6 +92,7 @@ pub struct Facts {
     pub is_damaged: bool,
     /// Whether the last comparison could not run.
     pub is_unverified: bool,
+    /// Whether the sink runs a previous version, because its current files were refused.
     pub is_change_refused: bool,
     /// How far the machine's clock is ahead of Materialize's, in milliseconds. 0 if they agree.
     pub clock_skew_ms: i64,
@@ -94,18 +101,26 @@ pub struct Facts {
 /// The states that people see.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum State {
+    /// The sink keeps its target up to date.
     Running,
     /// The sink would be running, but has a [`Warning`].
     Degraded,
+    /// The target lags, or an attempt has just failed.
     Behind,
+    /// The sink does not deliver, and is unlikely to recover soon by itself.
     Stuck,
+    /// The sink has ended with an error.
     Failed,
+    /// An operator has paused the sink.
     Paused,
+    /// The sink has no worker.
     Stopped,
+    /// The facts do not show the state.
     Unknown,
 }
 
 impl State {
+    /// The name that commands and the admin API show.
     pub fn name(self) -> &'static str {
         match self {
             Self::Running => "running",
@@ -123,36 +138,58 @@ impl State {
 /// A problem that needs attention, but does not stop delivery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Warning {
+    /// The last comparison found differences.
     TargetDiffers,
+    /// The sink has undelivered dead letters.
     DeadLetters,
+    /// The sink's current files were refused.
     ChangeRefused,
+    /// The last comparison could not run.
     Unverified,
+    /// The machine's clock differs from Materialize's.
     ClockSkew,
 }
 
 /// Why a sink is in its state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reason {
+    /// The lag is within its limit.
     UpToDate,
     /// No worker is known, but the checkpoint advances.
     Elsewhere,
+    /// The sink delivers, but has this warning.
     Warning(Warning),
     /// The worker is busy with something other than changes, is paused, or has finished.
     Activity(Activity),
+    /// The worker is retrying an error.
     Retrying,
+    /// A view has stopped advancing in Materialize.
     Stale,
+    /// The lag exceeds its limit.
     Lagging,
+    /// The worker is stuck.
     Stuck(StuckReason),
+    /// One of the sink's views does not exist.
     ViewMissing,
+    /// The sink's process does not respond.
     Unresponsive,
+    /// The process that a standby waits for has exited.
     Exited,
+    /// The last process was killed.
     Killed,
+    /// The last run was stopped.
     Stopped,
+    /// The last run has caught up and ended.
     CaughtUp,
+    /// The sink has no checkpoint.
     NeverStarted,
+    /// No worker advances the checkpoint.
     NoWorker,
+    /// The first snapshot is not committed.
     Uncommitted,
+    /// The frontier is the next refresh of a view.
     AwaitsRefresh,
+    /// The target or Materialize cannot be reached.
     Unreadable,
 }
 
@@ -190,7 +227,9 @@ impl Reason {
 /// The health of a sink.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Verdict {
+    /// The state that people see.
     pub state: State,
+    /// Why the sink is in this state.
     pub reason: Reason,
     /// Whether the target is being kept up to date. Warnings do not count.
     pub is_up_to_date: bool,

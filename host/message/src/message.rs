@@ -182,6 +182,7 @@ impl Message {
         self.after_part(Part::Subject(setting))
     }
 
+    /// Prepends `part` to the problem.
     pub fn after_part(mut self, part: Part) -> Self {
         self.problem.insert(0, part);
         self

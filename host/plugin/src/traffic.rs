@@ -84,6 +84,7 @@ impl Traffic {
         self.repeated.load(Relaxed)
     }
 
+    /// Counts one repeated request.
     pub fn record_repeated(&self) {
         self.repeated.fetch_add(1, Relaxed);
     }

@@ -63,8 +63,11 @@ impl ReplayOptions {
 /// A sink's checkpoint, with its views and their objects.
 #[derive(Clone, Copy)]
 pub struct Committed<'a> {
+    /// The stored checkpoint.
     pub checkpoint: &'a Checkpoint,
+    /// The object of each view.
     pub objects: &'a [ResolvedObject],
+    /// The views as the sink sees them.
     pub views: &'a [View],
 }
 
@@ -88,6 +91,7 @@ pub enum Step {
     Subscribe(Box<Scan>),
     /// The same for the whole view between these times, in pieces that fit into the memory budget.
     SubscribeInPieces(Start, Option<Frontier>),
+    /// The reads are complete.
     Done(Box<Replayed>),
 }
 
@@ -108,6 +112,7 @@ type Page = (String, Option<Vec<u8>>);
 
 /// The reads for one view. Call [`Self::start`], and follow each [`Step`].
 pub struct ViewRead {
+    /// The view's position among the sink's views.
     pub index: usize,
     /// The sink's configuration, with the envelope of the current subscription.
     pub config: SessionConfig,
@@ -152,6 +157,7 @@ impl ViewRead {
         })
     }
 
+    /// Returns the first step, or the next one after a [`Step::Wait`].
     pub fn start(&mut self) -> Result<Step, ReplayError> {
         let is_ahead = self.frontier == CLOSED || self.found.awaits_refresh_at(self.frontier);
         if is_ahead && self.present.is_none() {
@@ -171,6 +177,7 @@ impl ViewRead {
         self.read_whole()
     }
 
+    /// Takes the server's current time, after a [`Step::Time`].
     pub fn handle_time(&mut self, now: Timestamp) -> Result<Step, ReplayError> {
         self.present = Some(now.saturating_add(LEAD_MS));
         if self.has_receiver() && !self.is_counted() && self.upper() < self.frontier {
@@ -208,6 +215,7 @@ impl ViewRead {
         Ok(())
     }
 
+    /// Takes one row of the current subscription.
     pub fn handle_row(&mut self, row: &impl Fields) -> Result<(), ReplayError> {
         let decoder = self.decoder.as_ref().ok_or(StreamError::NoStart)?;
         match &mut self.stage {

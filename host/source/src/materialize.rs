@@ -17,8 +17,11 @@ pub struct Materialize {
     /// Read again for every connection, because the password may have been replaced.
     password_file: Option<PathBuf>,
     session: Option<Session>,
+    /// The budget for the server's memory, to which large reads are sized.
     pub memory_budget: Option<MemoryBudget>,
+    /// The patterns of the objects that may be read. `None` allows all.
     pub allowed_objects: Option<Vec<String>>,
+    /// The results of an earlier lookup, which can be reused.
     pub known_objects: Vec<ResolvedObject>,
 }
 

@@ -23,6 +23,7 @@ pub struct Entry<'a> {
     pub full_name: [&'a str; 3],
     /// The name, the SQL type, the type modifier and the nullability of each column.
     pub columns: Vec<(&'a str, &'a str, i64, bool)>,
+    /// The id of the persist shard that holds the view's history.
     pub shard: String,
     /// The earliest time that can still be read.
     pub since: u64,
@@ -36,7 +37,9 @@ pub struct Entry<'a> {
 
 /// The catalog at one moment.
 pub struct Catalog<'a> {
+    /// The id of the Materialize environment.
     pub environment: Option<&'a str>,
+    /// The views.
     pub entries: Vec<Entry<'a>>,
 }
 

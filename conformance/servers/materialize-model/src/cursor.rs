@@ -22,6 +22,7 @@ pub type TextRow = Vec<Option<Text>>;
 /// [`Self::push_progress`]. Then [`Self::take`] returns the rows to send.
 #[derive(Debug)]
 pub struct Cursor {
+    /// The statement that the cursor was declared for.
     pub subscribe: Subscribe,
     names: Arc<Vec<String>>,
     /// For each data column of the stream, its position in the relation.
@@ -143,8 +144,11 @@ impl Cursor {
 /// The change of one key at one timestamp, in the upsert envelope.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Upsert<T> {
+    /// The key has this row.
     Put(T),
+    /// The key has no row.
     Delete,
+    /// The changes do not describe a unique key.
     Violation,
 }
 
@@ -162,7 +166,9 @@ impl<T: Clone> Upsert<T> {
 /// Rows that were sent together.
 #[derive(Default)]
 pub struct Block {
+    /// The names of the columns.
     pub names: Arc<Vec<String>>,
+    /// The rows, in text form.
     pub rows: Vec<TextRow>,
 }
 

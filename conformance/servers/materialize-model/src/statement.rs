@@ -11,8 +11,11 @@ pub struct Subscribe {
     pub query: Option<String>,
     /// The key columns of the upsert envelope; `None` for the diff envelope.
     pub key: Option<Vec<String>>,
+    /// The time in `AS OF`.
     pub as_of: Option<u64>,
+    /// The time in `UP TO`.
     pub up_to: Option<u64>,
+    /// Whether the stream begins with a snapshot.
     pub has_snapshot: bool,
 }
 

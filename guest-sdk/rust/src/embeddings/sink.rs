@@ -1,5 +1,4 @@
-//! A wrapper that adds the setting `transforms` to a sink. It is needed because the sink's own
-//! settings type and the trait bounds on its host are released API, and cannot change.
+//! A wrapper that adds the setting `transforms` to a sink, with its schema and its checks.
 
 use std::borrow::Cow;
 

@@ -22,7 +22,9 @@ const REFUSAL_WAIT: Duration = Duration::from_millis(300);
 /// How far a successful handshake got.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Handshake {
+    /// A TCP connection to the server was opened.
     Tcp,
+    /// The TLS handshake with the server has completed.
     Tls,
     /// Without TLS there is no tunnel, so only a request makes the proxy connect to the server.
     ProxyOnly,

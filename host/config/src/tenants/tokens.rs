@@ -13,8 +13,11 @@ use crate::shape;
 /// What a tenant's token allows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TokenKind {
+    /// `status_token`.
     Status,
+    /// `deploy_token`.
     Deploy,
+    /// `recovery_token`.
     Recovery,
 }
 
@@ -32,8 +35,11 @@ impl TokenKind {
 /// A token in a tenant's file.
 #[derive(Clone, Debug)]
 pub struct TenantToken {
+    /// The name of the tenant.
     pub tenant: String,
+    /// The setting that names the token.
     pub kind: TokenKind,
+    /// Where the token is read from.
     pub source: TokenSource,
 }
 

@@ -33,7 +33,12 @@ pub enum CatalogError {
     /// An input of the query was dropped during the lookup, or the catalog is lagging.
     QueryUnsettled,
     /// The `pg_typeof` query for the element types of an object's columns failed.
-    ElementTypes { object: String, message: String },
+    ElementTypes {
+        /// The object's name.
+        object: String,
+        /// The server's error.
+        message: String,
+    },
     /// A plain view or query cannot be resumed. It has no history of its own, and no read
     /// transaction keeps the history of its inputs from being compacted.
     NotHeld(String),
@@ -95,7 +100,12 @@ pub enum CatalogError {
         difference: String,
     },
     /// The object does not have the columns that the sink declares.
-    DeclaredColumns { object: String, difference: String },
+    DeclaredColumns {
+        /// The object's name.
+        object: String,
+        /// How its columns differ from the declared ones.
+        difference: String,
+    },
     /// A column's new type does not hold all values of its old one.
     Narrowed {
         /// The name of the view.

@@ -207,6 +207,7 @@ pub enum CatalogResponse {
 /// The catalog entries whose changes the driver reports to a session.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct WatchedNames {
+    /// The database, the schema and the name of each entry.
     pub names: Vec<[String; 3]>,
     /// The number of columns of each object that `ALTER TABLE` could extend, by catalog id.
     pub tables: BTreeMap<String, usize>,
@@ -308,16 +309,29 @@ pub enum Notice {
     },
     /// Materialize has not proved the configured key unique, so the session watches it for
     /// duplicates.
-    KeyWatched { object: String, key: Vec<String> },
+    KeyWatched {
+        /// The object's name.
+        object: String,
+        /// The configured key columns.
+        key: Vec<String>,
+    },
     /// The configured key has or may have duplicates, and Materialize has proved another.
     OtherKeyProved {
+        /// The object's name.
         object: String,
+        /// The configured key columns.
         key: Vec<String>,
+        /// The columns of the key that Materialize has proved.
         proved: Vec<String>,
     },
     /// A warning that some columns are delivered as text, or might be NULL although the sink
     /// declares them non-null.
-    TextValues { object: String, warning: String },
+    TextValues {
+        /// The object's name.
+        object: String,
+        /// The text of the warning.
+        warning: String,
+    },
     /// The object retains too little history, so the host keeps its history readable with an open
     /// transaction (a hold) while it runs.
     HoldingHistory {
@@ -335,7 +349,12 @@ pub enum Notice {
     /// other objects to take their names.
     AwaitingReplacement,
     /// Some duplicated keys got no dead letter, because the limit on such dead letters was reached.
-    UnlistedDuplicates { object: String, keys: u64 },
+    UnlistedDuplicates {
+        /// The object's name.
+        object: String,
+        /// The number of those keys.
+        keys: u64,
+    },
     /// Evaluating the object produced an error. The object is read again once it is healthy.
     ViewFailed {
         /// The name of the Materialize object.
@@ -367,7 +386,12 @@ pub enum Notice {
         object: String,
     },
     /// The session has chosen how to split or filter the read of a large view.
-    ReadPlanned { object: String, plan: ReadPlan },
+    ReadPlanned {
+        /// The object's name.
+        object: String,
+        /// The chosen plan.
+        plan: ReadPlan,
+    },
     /// A resync or snapshot has closed a gap in the delivered changes.
     GapClosed(Gap),
     /// The most recent delivery gap from before this worker took over, as recorded in the
@@ -494,7 +518,12 @@ pub enum Notice {
 pub enum ReadPlan {
     /// A resync reads only the hash buckets in which the view differs from the ledger. `differing`
     /// is the number of those buckets, and `rows` is the number of rows in them.
-    Buckets { differing: usize, rows: u64 },
+    Buckets {
+        /// The number of buckets that differ.
+        differing: usize,
+        /// The number of rows in those buckets.
+        rows: u64,
+    },
     /// A resync reads all rows, for the given reason.
     Whole(String),
     /// The view is split into this many slices by key range.

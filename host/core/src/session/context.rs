@@ -22,5 +22,6 @@ pub struct RunContext {
     /// Whether this is a run-once session, which ends when it has caught up and does not wait for a
     /// view or target to recover.
     pub is_once: bool,
+    /// How far an earlier worker got, if there was one.
     pub prior: Option<PriorRun>,
 }

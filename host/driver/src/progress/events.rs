@@ -22,8 +22,11 @@ const MAX_MESSAGE_BYTES: usize = 160;
 pub struct SinkEvent {
     /// When the event last occurred, in milliseconds since the Unix epoch.
     pub time: u64,
+    /// A stable name for the kind of event.
     pub kind: &'static str,
+    /// Whether the event reports a problem.
     pub is_warning: bool,
+    /// What happened, for display.
     pub message: Cow<'static, str>,
     /// How many times the event has occurred.
     pub count: u32,

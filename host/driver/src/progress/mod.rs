@@ -249,6 +249,7 @@ impl Progress {
         })
     }
 
+    /// Records how many rows of the current load are done, and its total. `None` ends the load.
     pub fn set_loading(&self, now: Option<(u64, u64)>) {
         let mut loading = lock(&self.loading);
         let before = *loading;
@@ -395,6 +396,7 @@ impl Progress {
         }
     }
 
+    /// Records the committed and the read frontier, and the bytes buffered in memory and on disk.
     pub fn set(&self, committed: Option<u64>, read: Option<u64>, memory: u64, spilled: u64) {
         // Keep the previous worker's frontier until a new worker has read the checkpoint.
         if let Some(committed) = committed {

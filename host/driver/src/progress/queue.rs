@@ -10,6 +10,7 @@ use super::{Progress, lock};
 pub struct QueuedRead(Arc<Progress>);
 
 impl Progress {
+    /// Marks one read as waiting for the memory budget.
     pub fn queue(self: &Arc<Self>) -> QueuedRead {
         let mut state = lock(&self.state);
         state.queued_reads += 1;

@@ -66,6 +66,7 @@ impl Progress {
         }
     }
 
+    /// Records the result of the last comparison.
     pub fn set_verification(&self, last: Option<Verification>) {
         lock(&self.state).verification = last.map(Arc::new);
     }

@@ -32,6 +32,7 @@ pub const DRAIN_WITHIN: Duration = Duration::from_secs(30);
 /// How a pod waits for a successor after it was asked to stop.
 #[derive(Clone, Debug)]
 pub struct DrainOptions {
+    /// How long the pod waits at most.
     pub timeout: Duration,
     /// The pod's Deployment. If it is deleted or scaled to zero, no successor will come.
     pub deployment: Option<String>,
