@@ -11,6 +11,8 @@ use serde::Deserialize;
 pub struct DeadLetter {
     /// A file of JSON lines. The default is beside the checkpoint file, or in the state directory.
     pub path: Option<PathBuf>,
+    /// The table that keeps them, instead of a file.
+    pub store: Option<DeadLetterStore>,
     /// Whether the log line names the key.
     pub log_key: bool,
 }
@@ -36,25 +38,6 @@ impl TryFrom<String> for DeadLetterStore {
     }
 }
 
-/// `[dead_letter]` as it is written. [`DeadLetter`] cannot gain fields, because callers construct
-/// it with struct literals.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default, deny_unknown_fields, expecting = "a table")]
-pub(crate) struct DeadLetterSection {
-    pub path: Option<PathBuf>,
-    pub store: Option<DeadLetterStore>,
-    pub log_key: bool,
-}
-
-impl From<DeadLetterSection> for DeadLetter {
-    fn from(section: DeadLetterSection) -> Self {
-        Self {
-            path: section.path,
-            log_key: section.log_key,
-        }
-    }
-}
-
 /// Where the dead letters of a tenant's sinks are stored.
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields, expecting = "a table")]
@@ -65,6 +48,7 @@ pub(crate) struct TenantDeadLetter {
 }
 
 impl crate::Config {
+    /// Sets `dead_letter.path` to the host's default. See [`Self::has_default_dead_letters`].
     pub fn set_default_dead_letters(&mut self, path: Option<PathBuf>) {
         self.dead_letter.path.clone_from(&path);
         self.default_dead_letters = path;
