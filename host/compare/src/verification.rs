@@ -23,13 +23,16 @@ pub const MAX_STARTUP_BYTES: u64 = 32 << 20;
 /// that did not fit is remembered by the next repair, if it differs again.
 const REMEMBERED_KEYS: usize = 1000;
 
+/// How a comparison has ended.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Verdict {
+    /// The target equals its views.
     #[default]
     Matches,
     /// The target differed, and matched after a repair.
     Repaired,
+    /// The target has differences that no repair has removed.
     Differs,
     /// The comparison or the repair could not run.
     Failed,
@@ -38,6 +41,7 @@ pub enum Verdict {
 }
 
 impl Verdict {
+    /// Returns the name that JSON and metrics use.
     pub fn name(self) -> &'static str {
         match self {
             Self::Matches => "matches",
@@ -53,6 +57,7 @@ impl Verdict {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum RepairEffect {
+    /// No repair has written the rows.
     #[default]
     Untried,
     /// The target has accepted the rows, and no comparison has followed yet.
@@ -67,15 +72,20 @@ pub enum RepairEffect {
 pub struct Verification {
     /// When the comparison ended, in milliseconds since the Unix epoch.
     pub time: u64,
+    /// How the comparison has ended.
     pub verdict: Verdict,
-    /// The numbers of missing, extra and different rows. A failed comparison keeps the previous
-    /// numbers.
+    /// The number of rows that the target lacks. A failed comparison keeps the previous number, as it
+    /// does for `extra` and `different`.
     pub missing: u64,
+    /// The number of rows that only the target has.
     pub extra: u64,
+    /// The number of rows whose values differ.
     pub different: u64,
     /// The number of rows that the repair wrote.
     pub repaired: u64,
+    /// Why the differences were left in the target, if they were.
     pub unrepaired: Option<Unrepaired>,
+    /// What the last repair has done to the recorded differences.
     pub repair_effect: RepairEffect,
     /// The number of rows that were compared, which limits the rate of unscheduled comparisons.
     pub rows: u64,
@@ -102,6 +112,7 @@ pub struct Verification {
 }
 
 impl Verification {
+    /// Returns the total of the missing, extra and different rows.
     pub fn differences(&self) -> u64 {
         (self.missing.saturating_add(self.extra)).saturating_add(self.different)
     }

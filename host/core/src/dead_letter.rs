@@ -165,7 +165,9 @@ pub struct Entry {
 /// row's view.
 #[derive(Default, Deserialize)]
 pub struct Shape {
+    /// The columns that the view had when the row was rejected.
     pub columns: Option<Vec<Column>>,
+    /// The names of its key columns at that time.
     pub key_columns: Option<Vec<String>>,
 }
 
@@ -181,6 +183,7 @@ impl Entry {
         self.category == KEY_VIOLATION && self.change.op == "delete"
     }
 
+    /// Parses the columns and the key from this dead letter's line.
     pub fn shape(&self) -> Shape {
         serde_json::from_str(&self.line).unwrap_or_default()
     }

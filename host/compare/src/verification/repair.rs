@@ -13,14 +13,23 @@ pub const MAX_REPAIRS: usize = 100_000;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Unrepaired {
+    /// `verify.repair` is off.
     Disabled,
+    /// A differing view has no key by which its rows could be rewritten.
     NoKey,
+    /// A view has more than [`MAX_REPAIRS`] differences.
     TooManyRows,
+    /// The repair would delete more rows than a worker may.
     TooManyDeletes,
+    /// The repair would delete rows that other data may depend on.
     Referenced,
+    /// Another sink may write the same target.
     OtherSink,
+    /// Keys that an earlier repair has rewritten differ again.
     Recurring,
+    /// The view's history could expire while the worker is paused for the repair.
     ShortHistory,
+    /// The target has accepted the repaired rows, and they still differ.
     Ineffective,
     /// The extra rows may be those of another writer.
     OtherRows,
@@ -32,6 +41,7 @@ pub enum Unrepaired {
     NotListed,
     /// The repaired rows are now correct, but other rows have started to differ since the repair.
     NewDifferences,
+    /// The repair must wait for the next refresh of a scheduled view.
     AwaitsRefresh,
     /// The repair must wait for the sink's next commit. The differing keys changed at the last
     /// committed timestamp, and a repair cannot overwrite rows with that timestamp.
@@ -43,14 +53,19 @@ pub enum Unrepaired {
 /// The facts from which a worker decides whether it may repair confirmed differences.
 #[derive(Clone, Debug, Default)]
 pub struct RepairPlan {
+    /// The setting `verify.repair`.
     pub is_enabled: bool,
+    /// Whether a differing view has no key.
     pub lacks_key: bool,
     /// Whether a view has more than [`MAX_REPAIRS`] differences.
     pub is_truncated: bool,
+    /// The number of rows that the repair would delete.
     pub deletes: u64,
+    /// The number of rows that a worker may delete in one repair.
     pub max_deletes: u64,
     /// Whether the repair would delete rows that other data may depend on, according to the sink.
     pub deletes_referenced: bool,
+    /// Whether another sink may write the same target.
     pub has_other_sink: bool,
     /// The reason why extra rows must not be deleted, if any. Such rows are excluded from `deletes`
     /// and `keys`.

@@ -49,9 +49,9 @@ const OF_TENANT: [&str; 14] = [
 /// A setting, for people.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Setting {
-    /// Its full name, such as `limits.memory`.
+    /// The full name of the setting, such as `limits.memory`.
     pub name: String,
-    /// Its value in TOML, without what may be secret.
+    /// The value in TOML, without the parts that may be secret.
     pub value: String,
     /// A digest of the whole value, which changes with the hidden parts too.
     pub digest: u64,

@@ -155,7 +155,8 @@ proptest! {
     fn the_index_counts_what_is_listed(
         letters in prop::collection::vec((0..3_u8, 0..4_u64, 0..2_u8, any::<bool>()), 1..30)
     ) {
-        let (mut index, mut file) = (index::Index::default(), String::new());
+        let mut index = index::Index::default();
+        let mut file = String::new();
         for letter in letters {
             let (key, time, _, is_snapshot): (u8, u64, u8, bool) = letter;
             let mut line: serde_json::Value = FORMAT_2.lines().next().unwrap().parse().unwrap();

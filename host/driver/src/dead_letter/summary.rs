@@ -19,6 +19,7 @@ const WINDOW: Duration = Duration::from_secs(60);
 /// Logs the first rejected rows of each minute, and sums up the others.
 #[derive(Debug)]
 pub struct RejectionLog {
+    /// Writes the line of a single row.
     pub log: LogDeadLetters,
     window: Mutex<Window>,
 }
@@ -33,6 +34,7 @@ struct Window {
 }
 
 impl RejectionLog {
+    /// Creates a log whose first minute begins with the first rejected row.
     pub fn new(log: LogDeadLetters) -> Self {
         let window = Mutex::default();
         Self { log, window }
