@@ -171,7 +171,8 @@ fn check_source(source: &Source) -> Result<(), Wrong> {
                        [[source.views]], or set source.query";
         return wrong("source.object", message);
     }
-    if !is_single && !(source.key.is_empty() && source.name.is_none()) {
+    let describes_view = !source.key.is_empty() || source.name.is_some();
+    if !is_single && describes_view {
         let field = if source.key.is_empty() { "name" } else { "key" };
         let message = "applies only to source.object; move it into each entry of [[source.views]]";
         return wrong(&format!("source.{field}"), message);

@@ -44,7 +44,8 @@ pub(crate) fn has_rows_sql(table: &Table) -> String {
 pub(crate) fn not_empty_error(table: &Table) -> Error {
     let message = format!(
         "the table {} is not empty, and this sink has no checkpoint for it: set `on_existing = \"replace\"` \
-         in [sink] to replace its rows with those of the view {:?}, or choose another table",
+         in [sink] to replace its rows with those of the view {:?}, which also deletes those of your \
+         application, or choose another table",
         table.sql, table.view
     );
     Error::permanent("table-not-empty", message)

@@ -9,7 +9,8 @@ use mz_sink_guest::delivery::{EventReader, Snapshot};
 use mz_sink_guest::event_format::{Change, EventFormat};
 use mz_sink_guest::redis::{Command, Redis};
 use mz_sink_guest::{
-    Batch, Context, Description, Diagnose, Error, Log, Result, Retire, Sink, View, typed_rows,
+    Batch, Context, Description, Diagnose, Error, Log, Result, Retire, Sink, StoredView, View,
+    typed_rows,
 };
 use redis_fence::{Action, Candidate, Claim, KEY_PREFIX, Operation, Pattern, Store, Write};
 use schemars::JsonSchema;
@@ -145,7 +146,7 @@ impl<H: Redis + Log> Sink for StreamsSink<H> {
             // stream, or this sink could never be retired.
             if info.rows > 0 || info.lower != info.upper || !info.snapshot_of.is_empty() {
                 prepare(&mut write, &self.context, &self.streams, info.upper)?;
-                check_entries(&write, &self.context, &info.snapshot_of)?;
+                check_entries(&mut write, &self.context, &info.snapshot_of)?;
             }
             let mut positions = Positions::default();
             let context = &self.context;
@@ -222,7 +223,7 @@ fn prepare<H: Redis + Log>(
 
 /// Fails if Redis has lost committed entries of a stream, until a snapshot of all of that stream's views.
 fn check_entries(
-    write: &Write<impl Redis>,
+    write: &mut Write<impl Redis>,
     context: &Context<Settings>,
     snapshot_of: &[u32],
 ) -> Result {
@@ -236,16 +237,22 @@ fn check_entries(
             continued.push(stream);
         }
     }
-    if let Some(stream) = write.find_lost_stream(&continued)? {
-        let message = format!(
-            "a primary of the cluster has lost committed entries of the stream `{stream}`, as in a \
-             flush or a failover, so consumers may have missed changes; run `mz-wasm-sink resnapshot` \
-             to send every row again"
-        );
-        return Err(Error::permanent("entries-lost", message));
+    let check = write.store.check_streams(&continued)?;
+    if let Some(stream) = check.lost {
+        return Err(entries_lost(stream));
     }
+    write.adopt_streams(&check.unrecorded)?;
     reloaded.retain(|stream| !continued.contains(stream));
     write.forget_entries(&reloaded)
+}
+
+fn entries_lost(stream: &str) -> Error {
+    let message = format!(
+        "a primary of the cluster has lost committed entries of the stream `{stream}`, as in a flush or a \
+         failover, so consumers may have missed changes; run `mz-wasm-sink resnapshot` to send every row \
+         again, and have consumers drop the keys that this snapshot lacks"
+    );
+    Error::permanent("entries-lost", message)
 }
 
 /// Queues an entry for each row.
@@ -323,7 +330,13 @@ impl<H: Redis + Log> Diagnose for StreamsSink<H> {
     fn diagnose(&mut self) -> Result<Vec<String>> {
         self.store
             .check_claim(&claim(&self.streams), |_, _| Ok(false))?;
-        Ok(Vec::new())
+        let stored = StoredView::all(self.store.checkpoint()?.as_deref());
+        let continued = stored.iter().filter(|view| !view.needs_snapshot);
+        let streams = Vec::from_iter(continued.map(|view| self.context.config.stream(&view.name)));
+        match self.store.check_streams(&streams)?.lost {
+            Some(stream) => Err(entries_lost(stream)),
+            None => Ok(Vec::new()),
+        }
     }
 }
 

@@ -229,8 +229,13 @@ fn retire_drops_only_what_the_sink_has_created() {
                 world.deploy(&[]).unwrap();
             }
             let report = world.retire("test", false);
-            let reason = reason.map(|reason| if is_removed { "is kept" } else { reason });
-            assert!(report.contains(reason.unwrap_or("table")), "{report}");
+            let expected = match reason {
+                Some("has columns") if is_removed => "is kept",
+                Some(reason) if !is_removed => reason,
+                // The application's table has ceased to be the sink's concern with its view.
+                _ => "table",
+            };
+            assert!(report.contains(expected), "{report}");
             assert_eq!(world.query(TABLES).len(), reason.iter().len(), "{report}");
         }
     }

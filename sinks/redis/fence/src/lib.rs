@@ -43,4 +43,5 @@ pub use receipt::Receipt;
 pub use shape::Shape;
 pub use store::{Cursor, FULL_SCAN_COUNT, KEY_PREFIX, SCAN_COUNT, Store};
 pub use stored_layout::{KeyColumn, StoredLayout, ValueFormat};
+pub use stream_loss::StreamCheck;
 pub use write::Write;

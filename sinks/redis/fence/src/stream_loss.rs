@@ -6,9 +6,10 @@
 //! that fence. A lower fence then shows a loss. Consumers may trim or delete the stream itself.
 
 use mz_sink_guest::Result;
-use mz_sink_guest::redis::{Command, Redis, Reply};
+use mz_sink_guest::redis::{Command, Redis};
 
-use crate::store::outcome;
+use crate::operation::{Action, Operation};
+use crate::store::{Store, outcome};
 use crate::write::Write;
 
 const RECORD: &str = concat!(
@@ -26,26 +27,39 @@ fn parse_fence(fence: &str) -> Option<(u64, u64)> {
     Some((ticket.parse().ok()?, piece.parse().ok()?))
 }
 
-impl<H: Redis> Write<'_, H> {
-    /// Returns one of `streams` that has lost committed entries. Call this before appending to them.
-    pub fn find_lost_stream<'s>(&self, streams: &[&'s str]) -> Result<Option<&'s str>> {
-        let Ok(committed) = self.committed.parse::<u64>() else {
-            return Ok(None);
+/// How some streams compare with their records.
+#[derive(Default)]
+pub struct StreamCheck<'s> {
+    /// A stream that has lost committed entries.
+    pub lost: Option<&'s str>,
+    /// The streams that have no record, for example because an earlier release has written them.
+    pub unrecorded: Vec<&'s str>,
+}
+
+impl<H: Redis> Store<H> {
+    /// Compares `streams` with their records. A write must do so before it appends to them.
+    pub fn check_streams<'s>(&self, streams: &[&'s str]) -> Result<StreamCheck<'s>> {
+        let mut check = StreamCheck::default();
+        if self.tags.is_none() {
+            return Ok(check);
+        }
+        let query = Command::new("HMGET").args([&*self.key, "committed"]);
+        let query = query.args(streams.iter().map(|stream| field(stream.as_bytes())));
+        let values = self.read(query)?.into_array().into_iter();
+        let mut values = values.map(|value| value.into_text().unwrap_or_default());
+        // A commit from before the database was sharded has no ticket.
+        let Ok(committed) = values.next().unwrap_or_default().parse::<u64>() else {
+            return Ok(check);
         };
-        if streams.is_empty() {
-            return Ok(None);
-        }
-        let mut query = Command::new("HMGET").arg(&*self.store.key);
-        for stream in streams {
-            query = query.arg(field(stream.as_bytes()));
-        }
         let mut expected = Vec::new();
         let mut reads = Vec::new();
-        for (stream, record) in streams.iter().zip(self.store.read(query)?.into_array()) {
-            let record = record.into_text().unwrap_or_default();
+        for (stream, record) in streams.iter().zip(values) {
+            let Some((fence, key)) = record.split_once(' ') else {
+                check.unrecorded.push(stream);
+                continue;
+            };
             // The entries of an attempt that has not committed are appended again.
-            if let Some((fence, key)) = record.split_once(' ')
-                && let Some(fence @ (ticket, _)) = parse_fence(fence)
+            if let Some(fence @ (ticket, _)) = parse_fence(fence)
                 && ticket <= committed
             {
                 expected.push((*stream, fence));
@@ -53,15 +67,37 @@ impl<H: Redis> Write<'_, H> {
             }
         }
         if reads.is_empty() {
-            return Ok(None);
+            return Ok(check);
         }
-        let found = self.store.send(reads)?.into_iter().map(Reply::into_text);
-        for ((stream, fence), found) in expected.into_iter().zip(found) {
-            if found.as_deref().and_then(parse_fence) < Some(fence) {
-                return Ok(Some(stream));
+        for ((stream, fence), found) in expected.into_iter().zip(self.send(reads)?) {
+            if found.into_text().as_deref().and_then(parse_fence) < Some(fence) {
+                check.lost = Some(stream);
             }
         }
-        Ok(None)
+        Ok(check)
+    }
+}
+
+impl<H: Redis> Write<'_, H> {
+    /// Records the present fences of `streams`, so that a loss is noticed before their next entries.
+    pub fn adopt_streams(&mut self, streams: &[&str]) -> Result {
+        let mut records = Vec::new();
+        for stream in streams {
+            let operation = Operation::new(stream.as_bytes().into(), Action::Delete);
+            let slot = self
+                .store
+                .hashing_policy(&[operation])?
+                .slot(stream.as_bytes());
+            let Some(tags) = &self.store.tags else {
+                break;
+            };
+            let key = tags.key(&self.store.key, "fence", slot);
+            // Without a fence, nothing was appended yet, and the record is one that no fence is below.
+            let fence = self.store.read(Command::new("GET").arg(&*key))?.into_text();
+            let fence = fence.unwrap_or_default();
+            records.push((stream.as_bytes(), [fence.as_bytes(), b" ", &key].concat()));
+        }
+        self.store_records(records)
     }
 
     /// Forgets the entries of `streams`, because a snapshot sends their rows again.

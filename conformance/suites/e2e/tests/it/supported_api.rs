@@ -98,7 +98,7 @@ mod supervisor {
         assert!(compile_if_requested().is_none());
         let (_stop, shutdown) = watch::channel(false);
         let supervised = supervise(source, SupervisorOptions::default(), shutdown);
-        supervised.await.unwrap_err()
+        supervised.await.expect_err("the source is broken")
     }
 
     #[tokio::test]

@@ -255,14 +255,23 @@ async fn a_stream_that_another_primary_has_lost_stops_the_sink_until_a_snapshot(
     redis.ends("run --once", &config, 0).await.unwrap();
     assert_eq!(length().await, "1");
 
+    // An earlier release has no record, so the first commit without entries makes one.
+    let record = format!("appended:{stream}");
+    let forget = ["-c", "HDEL", "mz-wasm-sink:e2e", &record];
+    assert_eq!(node.cli(&forget).await.unwrap(), "1");
+    let mut host = redis.spawn("run", &config).unwrap();
+    redis.committed(&table, &mut host).await.unwrap();
+    host.kill_9().unwrap();
+
     node.cli(&["FLUSHALL"]).await.unwrap();
     sql(&redis, &table, "UPDATE $t SET v = 'b' WHERE k = 0").await;
-    for _ in 0..2 {
-        let output = redis.ends("run --once", &config, 1).await.unwrap();
-        contains(&output, "entries-lost");
+    for command in ["run --once", "check", "run --once"] {
+        let output = redis.ends(command, &config, 1).await.unwrap();
+        contains(&output, "has lost committed entries");
     }
     assert_eq!(length().await, "0");
     redis.ends("resnapshot --yes", &config, 0).await.unwrap();
+    redis.ends("check", &config, 0).await.unwrap();
     for _ in 0..2 {
         redis.ends("run --once", &config, 0).await.unwrap();
         assert_eq!(length().await, "3");

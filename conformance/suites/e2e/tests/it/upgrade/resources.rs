@@ -21,6 +21,11 @@ fn schema(path: &str) -> Value {
     version.unwrap()["schema"]["openAPIV3Schema"].clone()
 }
 
+/// Takes the upgrade step for the spelling `stall` in the choices of a setting.
+fn respelled(choices: &Value) -> Value {
+    serde_json::from_str(&choices.to_string().replace("\"stall\"", "\"stop\"")).unwrap()
+}
+
 /// Lists the places where `new` may refuse or prune something that `old` accepts.
 fn restrictions(path: &str, old: &Value, new: &Value) -> Vec<String> {
     let Some((old, new)) = old.as_object().zip(new.as_object()) else {
@@ -49,7 +54,7 @@ fn restrictions(path: &str, old: &Value, new: &Value) -> Vec<String> {
                 found.extend(restrictions(&format!("{path}[]"), old, new));
                 true
             }
-            "enum" => new.is_null() || (!old.is_null() && contains(new, old)),
+            "enum" => new.is_null() || (!old.is_null() && contains(new, &respelled(old))),
             "x-kubernetes-preserve-unknown-fields" => *new == true || old == new,
             "required" => contains(old, new),
             keyword => ANNOTATIONS.contains(&keyword) || old == new,
