@@ -346,6 +346,8 @@ async fn reload(settings: &[&str], keys: usize) {
         site.delete_rows(&format!("v = 'old' AND k < {end}")).await;
     }
     site.committed(&mut host).await;
+    // Dead letters are cleared after their batch has committed, and before the next one.
+    site.committed(&mut host).await;
     terminate(host).await;
     let received = site.receiver.take_received();
     let count = |body: &[u8]| {
