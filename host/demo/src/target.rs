@@ -133,7 +133,7 @@ impl Target {
                 let row: Vec<_> = recording
                     .columns
                     .iter()
-                    .map(|c| text(&document[c]))
+                    .map(|column| exact_text(document, column))
                     .collect();
                 rows.insert(row[recording.key].clone().unwrap_or_default(), row);
             }
@@ -145,12 +145,20 @@ impl Target {
     }
 }
 
+/// A column's value in Materialize's text form. A `numeric` that its float has rounded is also stored
+/// with all of its digits.
+fn exact_text(document: &Value, column: &str) -> Option<String> {
+    text(&document[format!("mz_exact_{column}")]).or_else(|| text(&document[column]))
+}
+
 /// A value in Materialize's text form.
 fn text(value: &Value) -> Option<String> {
     match value {
         Value::Null => None,
         Value::Bool(b) => Some(if *b { "t" } else { "f" }.into()),
         Value::String(text) => Some(text.clone()),
+        // Materialize prints a whole number without a fraction.
+        Value::Number(number) if number.is_f64() => number.as_f64().map(|float| float.to_string()),
         other => Some(other.to_string()),
     }
 }
