@@ -32,19 +32,17 @@ async fn a_password_that_was_replaced_in_its_file_is_used_for_the_next_connectio
     std::fs::write(world.file("password"), "second\n").unwrap();
     control.set_password("second");
     control.end_sessions(Failure::authentication_expired());
+    // Progress that the worker has already read can be committed before it notices the failure.
+    host.until_logged("credentials-expired").await;
+    let at_failure = world.target.committed().await.unwrap().unwrap();
     let after = world
-        .committed(before.frontier + 200, &mut host)
+        .committed(at_failure.frontier + 200, &mut host)
         .await
         .unwrap();
     assert_eq!(
         after.epoch,
         before.epoch,
         "it began again:\n{}",
-        host.output()
-    );
-    assert!(
-        host.output().contains("credentials-expired"),
-        "{}",
         host.output()
     );
 }
