@@ -12,7 +12,7 @@ pub struct Rollout {
     pub started: Option<Started>,
     /// The configuration that failed last, and why.
     pub failed: Option<(u64, Problem)>,
-    /// That failure as data, or an empty message.
+    /// The failure as a typed message, which is empty if there was none.
     pub failure: Message,
     /// The rows that were committed before the latest worker.
     pub rows: u64,

@@ -85,7 +85,7 @@ pub struct Verification {
     pub repaired: u64,
     /// Why the differences were left in the target, if they were.
     pub unrepaired: Option<Unrepaired>,
-    /// What the last repair has done to the recorded differences.
+    /// The effect of the last repair on the recorded differences.
     pub repair_effect: RepairEffect,
     /// The number of rows that were compared, which limits the rate of unscheduled comparisons.
     pub rows: u64,

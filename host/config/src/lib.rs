@@ -147,7 +147,7 @@ pub struct Config {
     pub sink: Value,
     /// What `mz-wasm-sink test` does in another way.
     pub test: Test,
-    /// What the text does not say.
+    /// Facts about the configuration that do not come from its text.
     pub provenance: provenance::Provenance,
     has_placeholder_secrets: bool,
     /// The value that the host has put into `dead_letter.path`.
@@ -423,7 +423,7 @@ impl Config {
         }
     }
 
-    /// What [`Self::check_sink`] finds, by setting. Fails if the schema cannot be used.
+    /// Returns each violation that [`Self::check_sink`] reports. Fails if the schema cannot be used.
     pub fn sink_violations(&self, schema_json: &str) -> Result<Vec<Violation>, ConfigError> {
         schema::violations(schema_json, &self.sink)
     }

@@ -13,7 +13,7 @@ const COMPARED: [(&str, &[&str]); 5] = [
     ("source.views", &["source.object"]),
 ];
 
-/// What is wrong with one setting.
+/// A setting that violates the sink's schema.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
     /// The path of the setting.

@@ -29,7 +29,7 @@ pub enum Durability {
 }
 
 /// Creates or replaces the file `path`, so that a reader sees either the old or the new content.
-/// Its folder must exist.
+/// The parent folder of `path` must exist.
 ///
 /// # Errors
 /// Returns the system's error. The old file is then intact, unless only syncing the folder failed.

@@ -64,7 +64,7 @@ pub enum CheckpointState {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Facts {
-    /// What is known about the sink's process.
+    /// The state of the sink's process.
     pub process: Process,
     /// The state of the checkpoint.
     pub checkpoint: CheckpointState,

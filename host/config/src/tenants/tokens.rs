@@ -10,7 +10,7 @@ use crate::admin::TokenSource;
 use crate::expand::expand;
 use crate::shape;
 
-/// What a tenant's token allows.
+/// The scope of a tenant's token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TokenKind {
     /// `status_token`.
