@@ -537,6 +537,11 @@ void mz_log(mz_level level, const char *message, const mz_header *fields, size_t
   mz_host_log_emit(level, message, strlen(message), fields, field_count);
 }
 
+void mz_advise(const char *remedy) {
+  const mz_header field = {mz_str("mz:remedy"), mz_str(remedy)};
+  mz_log(MZ_TRACE, "", &field, 1);
+}
+
 uint64_t mz_now(void) { return mz_host_clock_now(); }
 uint64_t mz_monotonic(void) { return mz_host_clock_monotonic(); }
 void mz_sleep(uint32_t milliseconds) { mz_host_clock_sleep(milliseconds); }

@@ -426,6 +426,9 @@ void mz_redis_declare_acl(const char *connection, const mz_text *rules, size_t c
 typedef enum { MZ_TRACE, MZ_DEBUG, MZ_INFO, MZ_WARN, MZ_ERROR } mz_level;
 
 void mz_log(mz_level level, const char *message, const mz_header *fields, size_t field_count);
+// Says what the operator should do about the error that the call returns next. The host shows the
+// remedy as "help:", so it must not quote the target. The world must import `log`.
+void mz_advise(const char *remedy);
 uint64_t mz_now(void);        // milliseconds since 1970
 uint64_t mz_monotonic(void);  // nanoseconds
 void mz_sleep(uint32_t milliseconds);

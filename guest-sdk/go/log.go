@@ -10,3 +10,7 @@ const (
 	Warn
 	LevelError
 )
+
+// Advise says what the operator should do about the error that the call returns next. The host
+// shows the remedy as "help:", so it must not quote the target. The world must import log.
+func Advise(remedy string) { Log(Trace, "", Header{"mz:remedy", remedy}) }

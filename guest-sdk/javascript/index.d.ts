@@ -241,6 +241,8 @@ export interface Batch extends Iterable<Change> {
 }
 
 export interface FailureOptions {
+  /** What the operator should do. The host shows it as `help:`, so it must not quote the target. */
+  remedy?: string;
   /** How long the target asked the client to wait. */
   retryAfterMs?: number;
   cause?: unknown;
@@ -253,6 +255,7 @@ export interface FailureOptions {
 export class SinkError extends Error {
   readonly kind: 'retryable' | 'permanent' | 'unknown' | 'conflict';
   readonly code: string;
+  readonly remedy?: string;
   readonly retryAfterMs?: number;
   /** For a conflict: the checkpoint that was stored. */
   readonly found?: string;

@@ -192,7 +192,7 @@ impl mz_sink_driver::Sink for Nothing {
 fn lost(error: PullError) -> SinkError {
     SinkError::Permanent(Failure {
         code: "rows-lost".into(),
-        message: error.to_string(),
+        message: error.to_string().into(),
         retry_after_ms: None,
     })
 }

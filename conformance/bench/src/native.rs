@@ -316,7 +316,7 @@ fn bench_view(view: &core_types::View) -> View {
 fn failed(message: &dyn std::fmt::Display) -> SinkError {
     SinkError::Permanent(Failure {
         code: "native".into(),
-        message: message.to_string(),
+        message: message.to_string().into(),
         retry_after_ms: None,
     })
 }

@@ -101,7 +101,7 @@ fn fleet(sinks: usize) -> Fleet {
             _ => Activity::Finished,
         });
         if let Some(attack) = ATTACKS.get(sink) {
-            record.progress.mention(attack, attack);
+            record.progress.mention(attack, attack.to_string().into());
             record.progress.record_warning("attack", *attack);
         }
         if sink == 7 {

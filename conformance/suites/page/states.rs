@@ -13,6 +13,7 @@ use mz_sink_core::ledger::GapCause;
 use mz_sink_core::release::Start;
 use mz_sink_core::session::{Notice, Outcome, SessionError};
 use mz_sink_health::{Activity, StuckReason};
+use mz_sink_message::Message;
 use serde_json::Value;
 
 use crate::{Hostile, TOKEN};
@@ -117,7 +118,7 @@ fn apply(record: &Record, step: Step) {
     let object = "orders".to_owned();
     let error = SinkError::Retryable(Failure {
         code: "full".into(),
-        message: format!("{ERROR}; {ADVICE}"),
+        message: Message::new(ERROR).advise(ADVICE),
         retry_after_ms: None,
     });
     let error = SessionError::of_sink("write", error);

@@ -16,16 +16,16 @@ const PURITY: &str = "core-purity";
 
 /// The host's layers by folder, lowest first. A crate may depend only on lower layers.
 const HOST_LAYERS: &[&[&str]] = &[
+    &["host/message"],
     &[
         "guest-sdk/text",
         "host/builtins",
         "host/files",
         "host/health",
-        "host/message",
         "host/scheduler",
     ],
     &["host/core"],
-    &["host/compare", "host/preflight"],
+    &["host/compare"],
     &["host/connect", "host/replay"],
     &["host/config", "host/driver", "host/registry"],
     &["host/checkpoints", "host/plugin", "host/source"],

@@ -405,7 +405,8 @@ async function checked(method, call) {
     if (!error) throw exceptionError(thrown, method, method === 'list' ? 'readBack' : 'write');
     if (error.kind !== 'unknown') throw error;
     // The host has the checkpoint, so there is nothing to read back.
-    throw retryable(error.code, error.message, { retryAfterMs: error.retryAfterMs });
+    const { remedy, retryAfterMs } = error;
+    throw retryable(error.code, error.message, { remedy, retryAfterMs });
   }
 }
 

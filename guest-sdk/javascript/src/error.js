@@ -1,6 +1,6 @@
 // How a sink reports failures, and how other exceptions are converted.
 
-import { framesOf } from './traceback.js';
+import { framesOf, reportRemedy } from './traceback.js';
 
 /** The maximum length of a message for the host, in characters. The host cuts messages at 2 KiB. */
 const MESSAGE = 600;
@@ -16,11 +16,12 @@ const KINDS = ['retryable', 'permanent', 'unknown'];
 const MISTAKES = [TypeError, ReferenceError, RangeError, SyntaxError];
 
 export class SinkError extends Error {
-  constructor(kind, code, message, { retryAfterMs, found, cause } = {}) {
+  constructor(kind, code, message, { remedy, retryAfterMs, found, cause } = {}) {
     super(message ?? String(code), cause === undefined ? undefined : { cause });
     this.name = 'SinkError';
     this.kind = kind;
     this.code = code;
+    this.remedy = remedy;
     this.retryAfterMs = retryAfterMs;
     this.found = found;
   }
@@ -42,6 +43,7 @@ export function contractError(thrown, call) {
     if (thrown.kind === 'conflict') {
       return { tag: 'conflict', val: typeof thrown.found === 'string' ? thrown.found : undefined };
     }
+    if (thrown.remedy) reportRemedy(cut(String(thrown.remedy), MESSAGE));
     return {
       tag: KINDS.includes(thrown.kind) ? thrown.kind : 'unknown',
       val: {

@@ -49,13 +49,13 @@ export class ErrorReply {
     /** @param {string} wanted */
     const is = (wanted) => code === wanted || message.includes(` -${wanted} `);
     if (is('OOM')) {
-      const advice = 'Redis has reached maxmemory; raise it, or delete keys';
-      return retryable('redis-out-of-memory', advice, options);
+      const advised = { ...options, remedy: 'raise it, or delete keys' };
+      return retryable('redis-out-of-memory', 'Redis has reached maxmemory', advised);
     }
     if (TRANSIENT.some(is)) return retryable('redis-unavailable', replied, options);
     if (is('NOPERM') || /ACL failure|user executing the script/.test(message)) {
-      const advice = '`mz-wasm-sink check` prints the ACL that the sink needs';
-      return permanent('redis-denied', `${replied}; ${advice}`, options);
+      const remedy = '`mz-wasm-sink check` prints the ACL that the sink needs';
+      return permanent('redis-denied', replied, { ...options, remedy });
     }
     return permanent('redis-refused', replied, options);
   }

@@ -16,10 +16,10 @@ export const LINES = 'mz-sink.lines';
  * @typedef {{ files: string[], runs: [start: number, file: number, line: number][] }} LineTable
  */
 
-/** @type {((text: string, field?: string) => void) | undefined} */
+/** @type {((text: string, field?: string, value?: string) => void) | undefined} */
 let emit;
 
-/** @param {(text: string, field?: string) => void} reporter Only a world that imports `log` has one. */
+/** @param {(text: string, field?: string, value?: string) => void} reporter Only a world that imports `log` has one. */
 export function setReporter(reporter) {
   emit = reporter;
 }
@@ -43,6 +43,15 @@ export function reportException(thrown) {
 /** Tells the host, which also watches for ignored failures, that the sink has handled one. */
 export function reportHandled() {
   emit?.('a failed request was handled', 'mz:handled');
+}
+
+/**
+ * Sends the remedy of the error that the call is about to return.
+ *
+ * @param {string} remedy
+ */
+export function reportRemedy(remedy) {
+  emit?.('', 'mz:remedy', remedy);
 }
 
 /**

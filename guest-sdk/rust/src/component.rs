@@ -8,6 +8,7 @@ use crate::error::{Error, Failure, PullError};
 use crate::http::{Exchange, Http, HttpError, Request, Response};
 use crate::sink::{Context, Diagnose, Envelope, Guarantee, Maintain, ReadBack, Retire, Sink};
 use crate::view::View;
+use crate::wording::REMEDY;
 
 mod postgres;
 mod redis;
@@ -324,10 +325,16 @@ impl Random for Imports {
 
 impl From<Error> for wire::Error {
     fn from(error: Error) -> Self {
-        let failure = |failure: Failure| types::Failure {
-            code: failure.code,
-            message: failure.message,
-            retry_after_ms: failure.retry_after_ms,
+        let failure = |failure: Failure| {
+            // The contract's error has no remedy, so it travels in a log line without a message.
+            if let Some(remedy) = &failure.remedy {
+                Imports.log(Level::Debug, "", &[(REMEDY, remedy)]);
+            }
+            types::Failure {
+                code: failure.code,
+                message: failure.message,
+                retry_after_ms: failure.retry_after_ms,
+            }
         };
         match error {
             Error::Retryable(inner) => wire::Error::Retryable(failure(inner)),

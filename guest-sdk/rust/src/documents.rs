@@ -142,8 +142,9 @@ pub trait DocumentStore: DeserializeOwned + JsonSchema {
         if schema.get("mz:never-deletes") == Some(&true.into()) {
             return Ok(());
         }
-        let message = "the sink has no `delete`; add it, or declare \"mz:never-deletes\"";
-        Err(Error::permanent("missing-delete", message))
+        let message = "the sink has no `delete`";
+        Err(Error::permanent("missing-delete", message)
+            .advise("add it, or declare \"mz:never-deletes\""))
     }
 
     /// Creates the collection of a view unless it exists. This precedes a worker's first write to the
@@ -159,11 +160,10 @@ pub trait DocumentStore: DeserializeOwned + JsonSchema {
     /// `overwrite_on_snapshot` is set.
     fn clear(&self, host: &impl Host, view: &str) -> Result {
         let _ = host;
-        let message = format!(
-            "the sink cannot delete the old rows of `{view}`, because it has no `clear`; add it, or \
-             empty the target and set `overwrite_on_snapshot = true` in [sink]"
-        );
-        Err(Error::permanent(NEEDS_CLEAR, message))
+        let message =
+            format!("the sink cannot delete the old rows of `{view}`, because it has no `clear`");
+        Err(Error::permanent(NEEDS_CLEAR, message)
+            .advise("add it, or empty the target and set `overwrite_on_snapshot = true` in [sink]"))
     }
 
     /// Removes the collection of a view. The `retire` and `test` commands call this if the sink

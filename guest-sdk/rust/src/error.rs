@@ -40,12 +40,14 @@ pub enum PullError {
 /// The code and message of an error. Operators see both, so they must not contain row values or
 /// secrets.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{message} ({code})")]
+#[error("{} ({code})", self.text())]
 pub struct Failure {
     /// A stable, machine-readable code in lower-case-with-dashes, for example `rate-limited`.
     pub code: String,
-    /// A message for the operator that says what happened, to what, and what to do next.
+    /// A message for the operator that says what happened, and to what. It may quote the target.
     pub message: String,
+    /// What the operator should do next. See [`Failure::advise`].
+    pub remedy: Option<String>,
     /// How long the target asked the client to wait.
     pub retry_after_ms: Option<u32>,
 }
@@ -56,7 +58,29 @@ impl Failure {
         Failure {
             code: code.into(),
             message: message.into(),
+            remedy: None,
             retry_after_ms: None,
+        }
+    }
+
+    /// Adds what the operator should do, after any earlier remedy. The host shows it as `help:`,
+    /// so it must be the sink's own words, and never text from the target.
+    #[must_use]
+    pub fn advise(mut self, remedy: impl Into<String>) -> Self {
+        let remedy = remedy.into();
+        self.remedy = Some(match self.remedy {
+            Some(earlier) => join_clauses(&earlier, &remedy),
+            None => remedy,
+        });
+        self
+    }
+
+    /// Returns the message followed by the remedy, for a place that takes only one string, such as
+    /// the reason for a rejected row.
+    pub fn text(&self) -> String {
+        match &self.remedy {
+            Some(remedy) => join_clauses(&self.message, remedy),
+            None => self.message.clone(),
         }
     }
 
@@ -65,6 +89,15 @@ impl Failure {
     pub fn retry_after_ms(mut self, pause: Option<u32>) -> Self {
         self.retry_after_ms = pause;
         self
+    }
+}
+
+/// Joins two clauses as the host does: a capital letter begins a new sentence.
+fn join_clauses(first: &str, second: &str) -> String {
+    if second.starts_with(char::is_uppercase) {
+        format!("{first}. {second}")
+    } else {
+        format!("{first}; {second}")
     }
 }
 
@@ -82,6 +115,26 @@ impl Error {
     /// Creates an [`Error::Unknown`] from a code and a message.
     pub fn unknown(code: impl Into<String>, message: impl Into<String>) -> Self {
         Error::Unknown(Failure::new(code, message))
+    }
+
+    /// Adds what the operator should do, as [`Failure::advise`] does. A conflict has no remedy.
+    ///
+    /// ```
+    /// use mz_sink_guest::Error;
+    ///
+    /// let error = Error::permanent("no-index", "the index does not exist")
+    ///     .advise("create it, or correct sink.index");
+    /// let shown = "the index does not exist; create it, or correct sink.index (no-index)";
+    /// assert_eq!(error.to_string(), shown);
+    /// ```
+    #[must_use]
+    pub fn advise(self, remedy: impl Into<String>) -> Self {
+        match self {
+            Error::Retryable(failure) => Error::Retryable(failure.advise(remedy)),
+            Error::Permanent(failure) => Error::Permanent(failure.advise(remedy)),
+            Error::Unknown(failure) => Error::Unknown(failure.advise(remedy)),
+            Error::Conflict(_) => self,
+        }
     }
 
     /// Returns the failure of an [`Error::Retryable`].

@@ -44,9 +44,9 @@ impl EventFormat {
         }
         let own: Option<_> = views.iter().map(own_columns).collect();
         own.ok_or_else(|| {
-            let message = "sink.event_format needs previous rows, which this host does not \
-                           provide; upgrade the host, or remove the setting";
+            let message = "sink.event_format needs previous rows, which this host does not provide";
             Error::permanent("invalid-config", message)
+                .advise("upgrade the host, or remove the setting")
         })
     }
 

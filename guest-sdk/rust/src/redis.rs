@@ -169,22 +169,16 @@ impl Reply {
             text.split(' ').next() == Some(code) || text.contains(&format!(" -{code} "))
         };
         Err(if is("OOM") {
-            Error::retryable(
-                "redis-out-of-memory",
-                "Redis has reached maxmemory; raise it, or delete keys",
-            )
+            Error::retryable("redis-out-of-memory", "Redis has reached maxmemory")
+                .advise("raise it, or delete keys")
         } else if TRANSIENT.into_iter().any(is) {
             Error::retryable("redis-unavailable", format!("Redis replied: {text}"))
         } else if is("NOPERM")
             || text.contains("ACL failure")
             || text.contains("user executing the script")
         {
-            Error::permanent(
-                "redis-denied",
-                format!(
-                    "Redis replied: {text}; `mz-wasm-sink check` prints the ACL that the sink needs"
-                ),
-            )
+            Error::permanent("redis-denied", format!("Redis replied: {text}"))
+                .advise("`mz-wasm-sink check` prints the ACL that the sink needs")
         } else {
             Error::permanent("redis-refused", format!("Redis replied: {text}"))
         })

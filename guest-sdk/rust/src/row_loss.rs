@@ -108,12 +108,16 @@ pub fn check(
         return Ok(());
     }
     let message = format!(
-        "{} of the {view_rows} rows of view `{name}` were rejected, so readers would lose {lost} of \
-         their {present} rows. The sink has removed none of them. Run `mz-wasm-sink dlq list` for \
-         the reasons, correct the view or the settings, and restart the sink. {ACCEPT_ADVICE}",
+        "{} of the {view_rows} rows of view `{name}` were rejected, so readers would lose \
+             {lost} of their {present} rows. The sink has removed none of them",
         counts.rejected
     );
-    Err(Error::permanent("snapshot-rejected", message))
+    Err(
+        Error::permanent("snapshot-rejected", message).advise(format!(
+            "Run `mz-wasm-sink dlq list` for the reasons, correct the view or the settings, and \
+             restart the sink. {ACCEPT_ADVICE}"
+        )),
+    )
 }
 
 fn is_over_a_tenth(part: u64, whole: u64) -> bool {

@@ -237,11 +237,12 @@ impl Throttle {
                 .is_none_or(|logged_ms| now_ms >= logged_ms + LOG_INTERVAL_MS)
             {
                 state.logged_at_ms = Some(now_ms);
-                let fields = [("cause", &*failure.message), ("delay_ms", &delay)];
+                let cause = failure.text();
+                let fields = [("cause", &*cause), ("delay_ms", &delay)];
                 host.log(Level::Info, "throttled by a rate limit", &fields);
             }
         } else if self.is_resumable {
-            let message = format!("{}; retrying in {delay} ms", failure.message);
+            let message = format!("{}; retrying in {delay} ms", failure.text());
             host.log(Level::Info, &message, &[]);
         } else {
             let fields = [("error", &*failure.to_string()), ("delay_ms", &delay)];

@@ -2,12 +2,35 @@
 
 use std::ops::RangeInclusive;
 
-use crate::{Error, HttpError, Result, View};
+use crate::{Error, Failure, HttpError, Level, Log, Result, View};
 
 /// The maximum number of characters of a server's own text in a message.
 const MAX_SERVER_TEXT: usize = 300;
 
-/// Returns a configuration error. The message names the setting and the fix.
+/// The log field that holds a remedy.
+pub(crate) const REMEDY: &str = "mz:remedy";
+
+/// The log field that makes a line a finding.
+const FINDING: &str = "mz:finding";
+
+/// Returns a problem that does not stop the sink, for [`log_failure`] or [`report_finding`].
+pub fn warning(problem: impl Into<String>, remedy: impl Into<String>) -> Failure {
+    Failure::new("", problem).advise(remedy)
+}
+
+/// Logs a problem with its remedy.
+pub fn log_failure(host: &impl Log, level: Level, failure: &Failure, fields: &[(&str, &str)]) {
+    let mut fields = fields.to_vec();
+    fields.extend(failure.remedy.as_deref().map(|remedy| (REMEDY, remedy)));
+    host.log(level, &failure.message, &fields);
+}
+
+/// Reports `failure` as a finding. `sql` fixes it without changing rows, or is empty.
+pub fn report_finding(host: &impl Log, level: Level, failure: &Failure, sql: &str) {
+    log_failure(host, level, failure, &[(FINDING, sql)]);
+}
+
+/// Returns a configuration error. The message names the setting.
 pub fn invalid(message: impl Into<String>) -> Error {
     Error::permanent("invalid-config", message)
 }
@@ -26,9 +49,10 @@ pub fn check_names<'a>(
 ) -> Result {
     let is_known = |name: &String| views.iter().any(|view| view.has_setting(name));
     match names.into_iter().find(|name| !is_known(name)) {
-        Some(name) => Err(invalid(format!(
-            "`{setting}` names `{name}`, which no view has: use a column's name, or `view.column`"
-        ))),
+        Some(name) => Err(
+            invalid(format!("`{setting}` names `{name}`, which no view has"))
+                .advise("use a column's name, or `view.column`"),
+        ),
         None => Ok(()),
     }
 }
@@ -66,7 +90,7 @@ pub fn shortened(text: &str) -> String {
     short + chars.next().map_or("", |_| "…")
 }
 
-/// Marks a server's words as a quotation, from which the host takes no advice.
+/// Marks a server's words as a quotation, so that a reader does not take them for the sink's.
 pub fn quotation(text: &str) -> String {
     let inner = shortened(text).replace(['“', '”'], "\"").replace('`', "'");
     format!("“{inner}”")

@@ -3,6 +3,7 @@
 use std::sync::{Arc, PoisonError, RwLock};
 
 use axum::http::{HeaderMap, header};
+use mz_sink_message::Message;
 use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
 
@@ -47,11 +48,18 @@ pub struct Caller {
 
 /// A token that cannot be used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error(
-    "has fewer than {SHORTEST} characters and could be guessed; generate one with `openssl rand \
-     -hex 32`"
-)]
+#[error("{}", self.message())]
 pub struct WeakToken;
+
+impl WeakToken {
+    /// Returns the problem and its remedy.
+    pub fn message(self) -> Message {
+        Message::new(format!(
+            "has fewer than {SHORTEST} characters and could be guessed"
+        ))
+        .advise("generate one with `openssl rand -hex 32`")
+    }
+}
 
 /// What somebody shows to be let in. Only its digest is kept.
 #[derive(Clone)]

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use mz_sink_message::Message;
 use sha2::{Digest, Sha256};
 
 use crate::problem::Problem;
@@ -63,12 +64,14 @@ impl Audit {
             .filter(|known| now.duration_since(known.at) < KEEP)
         {
             if before.asked != asked {
-                let text = "this idempotency key was used for another action; use a new one";
+                let text = Message::new("this idempotency key was used for another action")
+                    .advise("use a new one");
                 return Err(Problem::bad_request("idempotency-key", text));
             }
             let running = Problem::conflict(
                 "in-progress",
-                "this action is still in progress; retry later with the same key",
+                Message::new("this action is still in progress")
+                    .advise("retry later with the same key"),
             );
             return before.answer.clone().map(Some).ok_or(running);
         }
@@ -114,8 +117,8 @@ impl Audit {
     ) -> Result<Busy, Problem> {
         let mut busy = lock(&self.busy);
         if let Some(other) = busy.get(name) {
-            let text =
-                format!("`{other}` of {name} is still in progress; try again when it finishes");
+            let text = Message::new(format!("`{other}` of {name} is still in progress"))
+                .advise("try again when it finishes");
             return Err(Problem::conflict("busy", text));
         }
         busy.insert(name.clone(), action);

@@ -1,6 +1,7 @@
 //! What the process does for an operator.
 
 use futures::future::BoxFuture;
+use mz_sink_message::Message;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use utoipa::ToSchema;
@@ -121,7 +122,7 @@ pub trait Operations: Send + Sync + 'static {
 }
 
 fn unsupported<T>() -> Work<'static, T> {
-    let text = "this process does not support the command; run it locally";
+    let text = Message::new("this process does not support the command").advise("run it locally");
     Box::pin(async move { Err(Problem::conflict("unsupported", text)) })
 }
 

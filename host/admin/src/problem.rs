@@ -3,7 +3,8 @@
 use axum::http::StatusCode;
 use axum::http::header::{CONTENT_TYPE, RETRY_AFTER};
 use axum::response::{IntoResponse, Response};
-use mz_sink_message::excerpt::{MAX_ERROR, excerpt};
+use mz_sink_message::Message;
+use mz_sink_message::excerpt::MAX_ERROR;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -16,45 +17,56 @@ pub struct Problem {
     pub code: String,
     /// What happened, and what to do.
     pub detail: String,
+    /// The message as data, in which the problem and its remedy are apart.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<Object>)]
+    pub parts: Option<Message>,
 }
 
 impl Problem {
     /// With a status, a stable code, and a text that says what to do. A text above 4 KiB is cut.
-    pub fn new(status: StatusCode, code: &str, detail: impl ToString) -> Self {
+    pub fn new(status: StatusCode, code: &str, detail: impl Into<Message>) -> Self {
+        let message = detail.into().bounded(MAX_ERROR);
         Self {
             status: status.as_u16(),
             code: code.into(),
-            detail: excerpt(&detail.to_string(), MAX_ERROR).into(),
+            detail: message.to_string(),
+            parts: Some(message),
         }
     }
 
     /// The sink, or the process, is not in a state in which this is possible.
-    pub fn conflict(code: &str, detail: impl ToString) -> Self {
+    pub fn conflict(code: &str, detail: impl Into<Message>) -> Self {
         Self::new(StatusCode::CONFLICT, code, detail)
     }
 
     /// The request is wrong.
-    pub fn bad_request(code: &str, detail: impl ToString) -> Self {
+    pub fn bad_request(code: &str, detail: impl Into<Message>) -> Self {
         Self::new(StatusCode::BAD_REQUEST, code, detail)
     }
 
     /// The sink does not exist, or belongs to somebody else.
     pub fn unknown_sink() -> Self {
-        let text = "there is no such sink; `mz-wasm-sink sinks` and GET /api/v1/sinks list them";
+        let text = Message::new("there is no such sink")
+            .advise("`mz-wasm-sink sinks` and GET /api/v1/sinks list them");
         Self::new(StatusCode::NOT_FOUND, "unknown-sink", text)
     }
 
     /// The token may not deploy or control sinks.
     pub fn cannot_write() -> Self {
-        let text = "this token cannot deploy or control sinks; ask the operator for the tenant's \
-                    `deploy_token`, or on Kubernetes edit the Sink";
+        let text = Message::new("this token cannot deploy or control sinks").advise(
+            "ask the operator for the tenant's `deploy_token`, or on Kubernetes edit the Sink",
+        );
         Self::new(StatusCode::FORBIDDEN, "read-only", text)
     }
 
     /// The token may not recover sinks.
     pub fn cannot_recover() -> Self {
-        let text = "this token can list dead letters, but cannot show, replay or discard them, \
-                    show a failure, verify or resnapshot; ask the operator for the tenant's `recovery_token`";
+        let text = Message::new(
+            "this token can list dead letters, but cannot show, replay or discard them, show \
+                 a failure, verify or resnapshot",
+        )
+        .advise("ask the operator for the tenant's `recovery_token`");
         Self::new(StatusCode::FORBIDDEN, "read-only", text)
     }
 
@@ -66,7 +78,7 @@ impl Problem {
     }
 
     /// The action has failed.
-    pub fn failed(code: &str, detail: impl ToString) -> Self {
+    pub fn failed(code: &str, detail: impl Into<Message>) -> Self {
         Self::new(StatusCode::INTERNAL_SERVER_ERROR, code, detail)
     }
 }

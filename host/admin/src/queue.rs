@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use axum::http::StatusCode;
+use mz_sink_message::Message;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::access::{Caller, Scope};
@@ -39,14 +40,15 @@ impl CommandQueues {
     pub(crate) async fn acquire(&self, tenant: &str, caller: &Caller) -> Result<Permit, Problem> {
         let queue = self.queue((tenant.into(), caller.scope == Scope::Operator));
         let admitted = queue.admitted.clone().try_acquire_owned().map_err(|_| {
-            let text = format!(
-                "{MAX_WAITING} commands for this tenant are already waiting; try again when some \
-                 have finished"
-            );
+            let text = Message::new(format!(
+                "{MAX_WAITING} commands for this tenant are already waiting"
+            ))
+            .advise("try again when some have finished");
             Problem::new(StatusCode::TOO_MANY_REQUESTS, "too-many-commands", text)
         })?;
         let running = queue.running.clone().acquire_owned().await;
-        let running = running.map_err(|error| Problem::failed("not-finished", error))?;
+        let running =
+            running.map_err(|error| Problem::failed("not-finished", Message::new(error)))?;
         Ok(Permit {
             _permits: [admitted, running],
             _queue: queue,

@@ -59,17 +59,15 @@ pub struct ActionError {
     pub problem: Problem,
     /// `None` stands for 1.
     pub exit_code: Option<u8>,
-    /// The problem's `detail`.
-    pub parts: Option<Box<Message>>,
 }
 
 impl ActionError {
     /// `message` is what the problem's `detail` was rendered from.
     pub fn new(problem: Problem, message: Message) -> Self {
-        Self {
-            parts: Some(message.bounded(MAX_ERROR).into()),
-            ..problem.into()
-        }
+        Self::from(Problem {
+            parts: Some(message.bounded(MAX_ERROR)),
+            ..problem
+        })
     }
 }
 
@@ -78,7 +76,6 @@ impl From<Problem> for ActionError {
         Self {
             problem,
             exit_code: None,
-            parts: None,
         }
     }
 }

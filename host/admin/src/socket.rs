@@ -7,6 +7,8 @@ use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use mz_sink_message::Message;
+
 /// A place that cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum SocketError {
@@ -19,14 +21,34 @@ pub enum SocketError {
         error: io::Error,
     },
     /// Somebody else could put a socket there.
-    #[error(
-        "{0} must be a directory that is owned by you and accessible only to you; remove it, or \
-         set XDG_RUNTIME_DIR"
-    )]
+    #[error("{}", self.message())]
     NotOwn(PathBuf),
     /// Another process listens there.
-    #[error("{0} is in use by another process; choose another path")]
+    #[error("{}", self.message())]
     InUse(PathBuf),
+    /// The path has a file of another kind.
+    #[error("{}", self.message())]
+    NotASocket(PathBuf),
+}
+
+impl SocketError {
+    /// Returns the problem and its remedy.
+    pub fn message(&self) -> Message {
+        match self {
+            Self::NotOwn(path) => Message::new(format!(
+                "{} must be a directory that is owned by you and accessible only to you",
+                path.display()
+            ))
+            .advise("remove it, or set XDG_RUNTIME_DIR"),
+            Self::InUse(path) => {
+                Message::new(format!("{} is in use by another process", path.display()))
+                    .advise("choose another path")
+            }
+            Self::NotASocket(path) => Message::new(format!("{} is not a socket", path.display()))
+                .advise("choose another path"),
+            other => Message::new(other),
+        }
+    }
 }
 
 pub(crate) fn io_error(path: &Path) -> impl FnOnce(io::Error) -> SocketError {
@@ -47,7 +69,7 @@ const MIN_STALE_AGE: Duration = Duration::from_secs(60);
 /// When it cannot be made, or others could use it.
 pub fn folder() -> Result<PathBuf, SocketError> {
     let user = rustix::process::geteuid().as_raw();
-    let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty());
+    let variable = |name| std::env::var_os(name).filter(|path| !path.is_empty());
     let path = if variable("RUNTIME_DIRECTORY").is_some_and(|path| path == OF_SERVICE) {
         OF_SERVICE.into()
     } else if let Some(runtime) = variable("XDG_RUNTIME_DIR") {
@@ -77,8 +99,7 @@ pub(crate) fn clear(path: &Path) -> Result<(), SocketError> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         Err(error) => return Err(io_error(path)(error)),
         Ok(about) if !std::os::unix::fs::FileTypeExt::is_socket(&about.file_type()) => {
-            let error = io::Error::other("it is not a socket; choose another path");
-            return Err(io_error(path)(error));
+            return Err(SocketError::NotASocket(path.to_owned()));
         }
         Ok(_) => {}
     }

@@ -1,5 +1,6 @@
 //! The presets of the cloud queues, whose requests the host signs.
 
+use mz_sink_message::{Message, setting};
 use toml::Value;
 use url::Url;
 
@@ -53,8 +54,10 @@ pub(crate) fn sqs(target: &Target) -> Result<Preset, TargetError> {
         receiver: Some(queue_url),
         sends_events: true,
         needs_file: identity.map(|_| {
-            "--to does not use the AWS identity of this environment; run `mz-wasm-sink init` with the \
-             same arguments to configure it in a file, or set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"
+            Message::new("--to does not use the AWS identity of this environment").advise(
+                "run `mz-wasm-sink init` with the same arguments to configure it in a file, \
+                     or set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY",
+            )
         }),
         ..Preset::default()
     })
@@ -152,16 +155,20 @@ pub(crate) fn pubsub(target: &Target) -> Result<Preset, TargetError> {
             grant(&publish),
             grant(&test),
             Value::from(endpoint),
-            key.as_deref().map_or("service-account.json".into(), absolute),
+            key.as_deref()
+                .map_or("service-account.json".into(), absolute),
         ),
         grant: format!("{} and :testIamPermissions", preset.grant),
         privileges: "-- in Google Cloud: roles/pubsub.publisher on the topic\n".into(),
         // A topic is the same at every endpoint.
         receiver: Some(topic),
-        needs_file: key.is_none().then_some(
-            "--to needs GOOGLE_APPLICATION_CREDENTIALS; set it to the key file of a service account, or \
-             run `mz-wasm-sink init` with the same arguments and set signing.google.identity in the file",
-        ),
+        needs_file: key.is_none().then(|| {
+            Message::new("--to needs GOOGLE_APPLICATION_CREDENTIALS").advise_with(
+                "set it to the key file of a service account, or run `mz-wasm-sink init` \
+                     with the same arguments and set {} in the file",
+                [setting("signing.google.identity")],
+            )
+        }),
         ..preset
     })
 }

@@ -1,5 +1,6 @@
 //! The input and output of a preset.
 
+use mz_sink_message::Message;
 use percent_encoding::percent_decode_str;
 use url::Url;
 
@@ -43,7 +44,7 @@ pub struct Preset {
     /// For an event sink whose checkpoint is local: what distinguishes its receiver from others.
     pub receiver: Option<String>,
     /// Why the tables may be used only from a file that the operator has asked for, and what to do.
-    pub needs_file: Option<&'static str>,
+    pub needs_file: Option<Message>,
 }
 
 /// Why a target cannot be used. Never quotes the address, which may hold a password.

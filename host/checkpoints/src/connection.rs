@@ -6,6 +6,7 @@ use mz_sink_connect::{ConnectSource, Connected, READ_ONLY, SessionInfo, connect,
 use mz_sink_core::batch::SinkError;
 use mz_sink_core::classify::{ErrorClass, Phase, classify, is_indeterminate};
 use mz_sink_core::server_error::ServerError;
+use mz_sink_message::Message;
 use tokio::runtime::Handle;
 use tokio::time::error::Elapsed;
 use tokio_postgres::error::Severity;
@@ -31,9 +32,11 @@ pub(crate) enum StatementError {
     Lost(String),
 }
 
-/// The advice for a server that refuses writes.
-pub(crate) const USE_PRIMARY: &str = "the server is read-only: it is a standby, or \
-    default_transaction_read_only is on. Connect to the primary, or list all hosts in the URL";
+/// The error of a server that refuses writes.
+pub(crate) fn read_only_server() -> Message {
+    Message::new("the server is read-only: it is a standby, or default_transaction_read_only is on")
+        .advise("Connect to the primary, or list all hosts in the URL")
+}
 
 pub(crate) struct Connection {
     pub(crate) table: Table,
@@ -111,10 +114,8 @@ impl Connection {
     }
 
     fn read_only(&self) -> SinkError {
-        SinkError::Retryable(failure(format!(
-            "{}: {USE_PRIMARY}",
-            self.table.connection()
-        )))
+        let prefix = format!("{}: ", self.table.connection());
+        SinkError::Retryable(failure(read_only_server().after(prefix)))
     }
 
     async fn connect(&mut self) -> Result<Connected, SinkError> {
@@ -152,9 +153,9 @@ impl Connection {
             Err(error)
                 if error.code.is_some() && !self.has_worked && !self.is_temporary(&error) =>
             {
-                Err(SinkError::Store(error.to_string()))
+                Err(SinkError::Store(error.to_message("")))
             }
-            Err(error) => Err(SinkError::Retryable(failure(error.to_string()))),
+            Err(error) => Err(SinkError::Retryable(failure(error.to_message("")))),
         }
     }
 

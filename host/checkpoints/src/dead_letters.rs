@@ -19,7 +19,7 @@ use tokio::runtime::{Builder, Runtime};
 use tokio_postgres::Row;
 use tokio_postgres::types::Type;
 
-use crate::connection::USE_PRIMARY;
+use crate::connection::read_only_server;
 use crate::session::Session;
 
 const CREATE: &str = "CREATE TABLE IF NOT EXISTS mz_wasm_sink_dead_letters (sink_id text, id text, \
@@ -104,12 +104,12 @@ static RUNTIME: LazyLock<io::Result<Runtime>> = LazyLock::new(|| {
 pub enum DeadLetterTableError {
     /// The server cannot be reached. A statement may have been carried out.
     #[error("{}", self.message())]
-    Unavailable(String),
+    Unavailable(Message),
     /// The server refused a statement.
     #[error(
         "the table mz_wasm_sink_dead_letters cannot be used: {}; the role of dead_letter.store \
          needs to create it, or to select, insert and delete its rows",
-        mz_sink_message::foreign(&.0.message)
+        .0.message
     )]
     Refused(ServerError),
     /// Another command holds the lock.
@@ -130,12 +130,11 @@ pub enum DeadLetterTableError {
 
 impl DeadLetterTableError {
     /// What is wrong, and what to do.
-    #[allow(clippy::disallowed_methods, reason = "released `DeadLetterTableError`")]
     pub fn message(&self) -> Message {
         match self {
-            Self::Unavailable(why) => {
-                Message::parse(why).after("the database of dead_letter.store is unavailable: ")
-            }
+            Self::Unavailable(why) => why
+                .clone()
+                .after("the database of dead_letter.store is unavailable: "),
             Self::Locked => {
                 Message::new("another dlq command is working on the dead letters of this sink")
                     .advise("wait for it")
@@ -369,7 +368,7 @@ impl DeadLetterTable {
                     let info = info.map_err(|error| connected.lost.explain(&error))?;
                     Ok((Arc::new(connected), info))
                 })?;
-                connected.map_err(|error: ServerError| Error::Unavailable(error.to_string()))?
+                connected.map_err(|error: ServerError| Error::Unavailable(error.to_message("")))?
             }
         };
         let connection = connected.clone();
@@ -384,10 +383,10 @@ impl DeadLetterTable {
                 let explained = connection.lost.explain(&error);
                 match error.as_db_error() {
                     Some(refusal) if refusal.code().code() == READ_ONLY => {
-                        Error::Unavailable(USE_PRIMARY.into())
+                        Error::Unavailable(read_only_server())
                     }
                     Some(refusal) if refusal.severity() == "ERROR" => Error::Refused(explained),
-                    _ => Error::Unavailable(mz_sink_message::foreign(&explained.message).into()),
+                    _ => Error::Unavailable(explained.message.into()),
                 }
             })
         })?;
@@ -400,12 +399,12 @@ impl DeadLetterTable {
 
 fn block_on<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) -> Result<T, Error> {
     let runtime = RUNTIME.as_ref();
-    let runtime = runtime.map_err(|error| Error::Unavailable(error.to_string()))?;
+    let runtime = runtime.map_err(|error| Error::Unavailable(Message::new(error)))?;
     let (sender, result) = mpsc::sync_channel(1);
     let task = runtime.spawn(async move { sender.send(work.await).is_ok() });
     result.recv_timeout(TIMEOUT).map_err(|_| {
         task.abort();
-        Error::Unavailable(format!("no response within {TIMEOUT:?}"))
+        Error::Unavailable(format!("no response within {TIMEOUT:?}").into())
     })
 }
 

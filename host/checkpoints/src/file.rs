@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use mz_sink_core::batch::SinkError;
 use mz_sink_driver::CheckpointStore;
+use mz_sink_message::{Message, setting, text};
 
 use crate::disk::{Disk, SystemDisk};
 use crate::failure;
@@ -40,16 +41,17 @@ impl FileCheckpoint {
     ///
     /// # Errors
     /// When it is a folder, or its folder cannot be written to. The text says what to do.
-    pub fn check(&self) -> Result<(), String> {
+    pub fn check(&self) -> Result<(), Message> {
         if self.path.exists() && !self.path.is_file() {
-            return Err("is not a regular file; use a dedicated file".into());
+            return Err(Message::new("is not a regular file").advise("use a dedicated file"));
         }
         match tempfile::tempfile_in(self.folder()) {
             Ok(_) => Ok(()),
-            Err(error) => Err(format!(
-                "cannot write files in {}: {error}; create the directory, or check its permissions",
+            Err(error) => Err(Message::new(format!(
+                "cannot write files in {}: {error}",
                 self.folder().display()
-            )),
+            ))
+            .advise("create the directory, or check its permissions")),
         }
     }
 }
@@ -95,15 +97,20 @@ impl<D: Disk> FileCheckpoint<D> {
                  follow its advice"
             );
             SinkError::Store(match problem {
-                Problem::Foreign => format!(
-                    "{shown} is not a checkpoint, so no command overwrites it; name another file in \
-                     checkpoint.store. If it was this sink's checkpoint, {remedy}"
+                Problem::Foreign => Message::new(format!(
+                    "{shown} is not a checkpoint, so no command overwrites it"
+                ))
+                .advise_with(
+                    "name another file in {}. If it was this sink's checkpoint, {}",
+                    [setting("checkpoint.store"), text(remedy)],
                 ),
-                Problem::Newer(format) => format!(
-                    "{shown} has format {format}, which is newer than this version; run the \
-                     version that wrote it, or a newer one"
-                ),
-                Problem::Damaged => format!("{shown} was edited or is corrupt; {remedy}"),
+                Problem::Newer(format) => Message::new(format!(
+                    "{shown} has format {format}, which is newer than this version"
+                ))
+                .advise("run the version that wrote it, or a newer one"),
+                Problem::Damaged => {
+                    Message::new(format!("{shown} was edited or is corrupt")).advise(remedy)
+                }
             })
         })
     }

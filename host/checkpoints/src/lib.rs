@@ -23,6 +23,7 @@ mod table;
 
 use mz_sink_core::batch::{Failure, SinkError};
 use mz_sink_driver::CheckpointStore;
+use mz_sink_message::Message;
 
 pub use dead_letters::{DeadLetterTable, DeadLetterTableError, TableDeadLetters};
 pub use disk::{Disk, SystemDisk};
@@ -69,10 +70,10 @@ impl CheckpointStore for Checkpoints {
 }
 
 /// A failure of the store, as the core takes it.
-fn failure(message: String) -> Failure {
+fn failure(message: impl Into<Message>) -> Failure {
     Failure {
         code: "checkpoint-store".into(),
-        message,
+        message: message.into(),
         retry_after_ms: None,
     }
 }

@@ -6,6 +6,7 @@ use mz_sink_core::checkpoint::Checkpoint;
 use mz_sink_core::classify::is_permanent;
 use mz_sink_core::statements::identifier;
 use mz_sink_driver::CheckpointStore;
+use mz_sink_message::Message;
 
 use crate::connection::{Connection, StatementError};
 use crate::failure;
@@ -73,7 +74,7 @@ impl PostgresCheckpoint {
         let checkpoint = Checkpoint::parse(next, &self.sink_id);
         let frontier = checkpoint.map(|checkpoint| checkpoint.frontier.map(|f| f.to_string()));
         let frontier =
-            frontier.map_err(|e| StatementError::NotSent(SinkError::Store(e.to_string())))?;
+            frontier.map_err(|e| StatementError::NotSent(SinkError::Store(Message::new(e))))?;
         let frontier = frontier.as_deref();
         self.query(Statement::Replace {
             expected,
@@ -118,11 +119,12 @@ impl PostgresCheckpoint {
     }
 
     fn unusable(&self, why: &str) -> SinkError {
-        SinkError::Store(format!(
-            "the checkpoint cannot be stored through {}: {why}; {}",
-            self.connection.table.connection(),
-            self.connection.table.advice()
-        ))
+        let table = &self.connection.table;
+        let problem = format!(
+            "the checkpoint cannot be stored through {}: {why}",
+            table.connection()
+        );
+        SinkError::Store(Message::new(problem).advise(table.advice()))
     }
 }
 
@@ -130,11 +132,15 @@ impl CheckpointStore for PostgresCheckpoint {
     async fn read(&mut self) -> Result<Option<String>, SinkError> {
         match self.query(Statement::Read).await {
             Ok(rows) if rows.count == u64::from(rows.checkpoint.is_some()) => Ok(rows.checkpoint),
-            Ok(_) => Err(SinkError::Store(format!(
-                "the checkpoint table does not have exactly one string for the sink {}; delete the sink's \
-                 rows to start again with a snapshot, or use another table",
-                self.sink_id
-            ))),
+            Ok(_) => Err(SinkError::Store(
+                Message::new(format!(
+                    "the checkpoint table does not have exactly one string for the sink {}",
+                    self.sink_id
+                ))
+                .advise(
+                    "delete the sink's rows to start again with a snapshot, or use another table",
+                ),
+            )),
             Err(StatementError::Refused(error)) if self.connection.table.is_missing(&error) => {
                 Ok(None)
             }

@@ -45,9 +45,7 @@ pub fn check(mut command: &Command, mut matches: &ArgMatches) -> Result<(), Fail
         .filter_map(|argument| matches.get_raw(argument.get_id().as_str()))
         .flatten()
         .find_map(|value| refusal(name, &value.to_string_lossy()));
-    found.map_or(Ok(()), |message| {
-        Err(Failure::usage_with("arguments", message))
-    })
+    found.map_or(Ok(()), |message| Err(Failure::usage("arguments", message)))
 }
 
 /// Replaces an error of clap that quotes such an argument.

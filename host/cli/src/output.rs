@@ -9,6 +9,7 @@ use std::time::{Duration, SystemTime};
 
 use indicatif::ProgressBar;
 use mz_sink_admin::Diagnostic;
+use mz_sink_message::Message;
 use mz_sink_runtime::Failure;
 pub use mz_sink_runtime::escape::{json, one_line};
 
@@ -24,10 +25,8 @@ fn write(mut out: impl Write, text: &str) -> Result<(), Failure> {
     match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
         Err(error) if error.kind() != ErrorKind::BrokenPipe => Err(Failure::failed(
             "output",
-            format!(
-                "cannot write to standard output: {error}; check the file or device that it is \
-                 redirected to"
-            ),
+            Message::new(format!("cannot write to standard output: {error}"))
+                .advise("check the file or device that it is redirected to"),
         )),
         _ => Ok(()),
     }

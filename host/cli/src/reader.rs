@@ -48,10 +48,15 @@ pub fn log_audience() -> Audience {
 
 /// A message as one escaped line for `audience`.
 pub fn line(message: &Message, audience: &Audience) -> String {
+    with_hidden_note(&message.text(audience), message, audience)
+}
+
+/// Escapes `text`, which shows the end of `message`, and adds a note if a command hides a value.
+pub fn with_hidden_note(text: &str, message: &Message, audience: &Audience) -> String {
     let hides_value = message.parts().any(|part| {
         matches!(part, Part::Command { name, .. } if audience.command_line(name, "").contains(HIDDEN))
     });
-    let line = one_line(&message.text(audience));
+    let line = one_line(text);
     if hides_value {
         format!("{line} (replace {HIDDEN} by what you passed)")
     } else {

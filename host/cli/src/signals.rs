@@ -20,7 +20,7 @@ const FILE_SIZE: i32 = 25;
 /// # Errors
 /// When the handlers cannot be installed.
 pub fn watch(stop_within: Duration) -> Result<watch::Receiver<bool>, Failure> {
-    let failed = |e: io::Error| Failure::failed("signals", e);
+    let failed = |e: io::Error| Failure::failed("signals", e.to_string());
     // This needs its own thread and runtime, because all other threads may be blocked by a log that
     // nobody reads.
     let runtime = Builder::new_current_thread().enable_all().build();

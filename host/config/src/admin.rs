@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
+use mz_sink_message::Message;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
@@ -49,7 +50,7 @@ impl TokenSource {
     ///
     /// # Errors
     /// A text that says what to do; it never holds the token.
-    pub fn read(&self, env: &dyn Fn(&str) -> Option<String>) -> Result<String, String> {
+    pub fn read(&self, env: &dyn Fn(&str) -> Option<String>) -> Result<String, Message> {
         match (&self.env, &self.file) {
             (Some(name), None) => secrets::from_env(name, env(name).as_ref()),
             (None, Some(file)) => secrets::from_file(file),

@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use mz_sink_message::{Message, setting};
+
 use super::file::{Commit, MOST_ATTEMPTS};
 use super::signing::SigningScheme;
 use super::source::{MOST_VIEWS, Source, SourceView};
@@ -15,9 +17,9 @@ const SINK_ID_LENGTH: usize = 128;
 const LEAST_MAINTENANCE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The field, and what is wrong with it.
-type Wrong = (String, String);
+type Wrong = (String, Message);
 
-fn wrong(field: &str, message: impl Into<String>) -> Result<(), Wrong> {
+fn wrong(field: &str, message: impl Into<Message>) -> Result<(), Wrong> {
     Err((field.to_owned(), message.into()))
 }
 
@@ -34,11 +36,11 @@ pub(super) fn check(config: &Config) -> Result<(), Wrong> {
     if config.materialize.url.is_empty() {
         return wrong(
             "materialize.url",
-            "is missing; add it or set MATERIALIZE_URL",
+            Message::new("is missing").advise("add it or set MATERIALIZE_URL"),
         );
     }
     if config.materialize.password_env.is_some() && config.materialize.password_file.is_some() {
-        let message = "conflicts with password_env; keep one of them";
+        let message = Message::new("conflicts with password_env").advise("keep one of them");
         return wrong("materialize.password_file", message);
     }
     check_url_lengths(config)?;
@@ -54,7 +56,8 @@ pub(super) fn check(config: &Config) -> Result<(), Wrong> {
     }
     let check_store = |field: &str, connection: Option<&String>| match connection {
         Some(name) if !config.postgres.contains_key(name) => {
-            let message = format!("names a connection that does not exist; add [postgres.{name}]");
+            let message = Message::new("names a connection that does not exist")
+                .advise_with("add [{}]", [setting(&format!("postgres.{name}"))]);
             wrong(field, message)
         }
         _ => Ok(()),
@@ -63,7 +66,8 @@ pub(super) fn check(config: &Config) -> Result<(), Wrong> {
     check_store("ledger.store", config.ledger.connection())?;
     if let Some(store) = &config.dead_letter.store {
         if config.dead_letter.path.is_some() {
-            let message = "conflicts with dead_letter.path; keep one of them";
+            let message =
+                Message::new("conflicts with dead_letter.path").advise("keep one of them");
             return wrong("dead_letter.store", message);
         }
         check_store("dead_letter.store", Some(&store.connection))?;
@@ -85,7 +89,7 @@ fn check_url_lengths(config: &Config) -> Result<(), Wrong> {
         urls.push((format!("grants.http[{index}]"), &grant.url));
     }
     for (field, url) in urls {
-        url_length::check(url).map_err(|error| (field, error.to_string()))?;
+        url_length::check(url).map_err(|error| (field, error.message()))?;
     }
     Ok(())
 }
@@ -126,7 +130,8 @@ fn check_shared_keys(config: &Config) -> Result<(), Wrong> {
         let is_aws = matches!(rule.scheme, SigningScheme::AwsV4 { .. });
         match keys.insert(&rule.secret, (name, is_aws)) {
             Some((other, is_other_aws)) if !(is_aws && is_other_aws) => {
-                let message = format!("is also the key of signing.{other}; use another secret");
+                let message = Message::new(format!("is also the key of signing.{other}"))
+                    .advise("use another secret");
                 return wrong(&format!("signing.{name}.secret"), message);
             }
             _ => {}
@@ -149,12 +154,14 @@ fn check_hosts(field: &str, hosts: &[String], config: &Config) -> Result<(), Wro
         if granted.is_empty() {
             granted = "\"https://api.example.com\"".into();
         }
-        let message = format!("is missing; add the hosts that may receive it: hosts = [{granted}]");
+        let message = Message::new("is missing").advise(format!(
+            "add the hosts that may receive it: hosts = [{granted}]"
+        ));
         return wrong(field, message);
     }
     if let Some(at) = hosts.iter().position(|host| !is_granted(host, config)) {
-        let message = "is not covered by grants.http, so the sink cannot reach it; add it there, \
-                       or remove it here";
+        let message = Message::new("is not covered by grants.http, so the sink cannot reach it")
+            .advise("add it there, or remove it here");
         return wrong(&format!("{field}[{at}]"), message);
     }
     Ok(())
@@ -163,18 +170,23 @@ fn check_hosts(field: &str, hosts: &[String], config: &Config) -> Result<(), Wro
 fn check_source(source: &Source) -> Result<(), Wrong> {
     let is_single = source.object.is_some() || source.query.is_some();
     if is_single && !source.views.is_empty() {
-        let message = "conflicts with source.object; keep one of them";
+        let message = Message::new("conflicts with source.object").advise("keep one of them");
         return wrong("source.views", message);
     }
     if !is_single && source.views.is_empty() {
-        let message = "is missing; name a table, source, view or materialized view, or several in \
-                       [[source.views]], or set source.query";
+        let message = Message::new("is missing").advise_with(
+            "name a table, source, view or materialized view, or several in [[{}]], or set {}",
+            [setting("source.views"), setting("source.query")],
+        );
         return wrong("source.object", message);
     }
     let describes_view = !source.key.is_empty() || source.name.is_some();
     if !is_single && describes_view {
         let field = if source.key.is_empty() { "name" } else { "key" };
-        let message = "applies only to source.object; move it into each entry of [[source.views]]";
+        let message = Message::new("applies only to source.object").advise_with(
+            "move it into each entry of [[{}]]",
+            [setting("source.views")],
+        );
         return wrong(&format!("source.{field}"), message);
     }
     if source.views.len() > MOST_VIEWS {
@@ -196,14 +208,15 @@ fn check_source(source: &Source) -> Result<(), Wrong> {
 
 fn check_view(place: &str, view: &SourceView) -> Result<(), Wrong> {
     if view.object.name() == Some("") {
-        let message = "is empty; name a table, source, view or materialized view";
+        let message =
+            Message::new("is empty").advise("name a table, source, view or materialized view");
         return wrong(&format!("{place}.object"), message);
     }
     let mut seen = BTreeSet::new();
     match view.key.iter().position(|name| !seen.insert(name)) {
         Some(at) => wrong(
             &format!("{place}.key[{at}]"),
-            "repeats a column; remove the duplicate",
+            Message::new("repeats a column").advise("remove the duplicate"),
         ),
         None => Ok(()),
     }
@@ -247,8 +260,8 @@ fn check_amounts(config: &Config) -> Result<(), Wrong> {
 fn check_commit(config: &Config) -> Result<(), Wrong> {
     let Commit { max_bytes, .. } = config.commit;
     if max_bytes > config.buffer.memory.saturating_add(config.buffer.spill) {
-        let message =
-            "exceeds buffer.memory and buffer.spill combined; lower it or raise one of them";
+        let message = Message::new("exceeds buffer.memory and buffer.spill combined")
+            .advise("lower it or raise one of them");
         return wrong("commit.max_bytes", message);
     }
     Ok(())

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytesize::{GIB, MIB};
 use mz_sink_builtins::Builtin;
+use mz_sink_message::Message;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
@@ -54,11 +55,13 @@ impl Default for Component {
 
 impl Component {
     /// The component that the configuration `path` names. An error is about `image`.
-    pub(crate) fn place(&self, path: &Path) -> Result<Option<ComponentPlace>, String> {
+    pub(crate) fn place(&self, path: &Path) -> Result<Option<ComponentPlace>, Message> {
         let directory = path.parent().unwrap_or(Path::new(""));
         Ok(match (&self.file, &self.image) {
             (Some(_), Some(_)) => {
-                return Err("conflicts with component.file; keep one of them".into());
+                return Err(
+                    Message::new("conflicts with component.file").advise("keep one of them")
+                );
             }
             (Some(file), None) => {
                 let builtin = Builtin::resolve_in(directory, file);
@@ -150,9 +153,9 @@ impl Default for ComponentLimits {
 
 impl ComponentLimits {
     /// Checks what serde cannot see. The error is the setting and what is wrong with it.
-    pub(super) fn check(&self) -> Result<(), (String, String)> {
+    pub(super) fn check(&self) -> Result<(), (String, Message)> {
         let wrong = |setting: &str, message: &str| {
-            Err((format!("limits.component.{setting}"), message.to_owned()))
+            Err((format!("limits.component.{setting}"), message.into()))
         };
         for (setting, value) in [
             ("size", self.size),

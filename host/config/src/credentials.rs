@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use mz_sink_message::Message;
+
 use super::{
     Config, ConfigError, FileVersion, Materialize, PostgresConnection, Registry, SecretSource,
     SecretValue, SigningScheme, postgres, secrets,
@@ -154,7 +156,10 @@ impl Config {
     /// When there is none of this name, or it cannot be read.
     pub fn secret(&self, name: &str) -> Result<String, ConfigError> {
         let Some(source) = self.secret_sources.get(name) else {
-            return Err(self.wrong("secrets", format!("{name} is missing; add it")));
+            return Err(self.wrong(
+                "secrets",
+                Message::new(format!("{name} is missing")).advise("add it"),
+            ));
         };
         let variable = source.env.as_ref();
         let variable = variable.and_then(|env| self.variables.0.get(env));

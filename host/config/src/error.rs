@@ -5,6 +5,8 @@ use std::path::{Path, PathBuf};
 
 use mz_sink_message::{Message, Part};
 
+use crate::Violation;
+
 /// Why a configuration cannot be used. Names the file and the field, never a value.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
@@ -22,7 +24,7 @@ pub enum ConfigError {
         /// The line, from 1.
         line: usize,
         /// What is wrong.
-        message: String,
+        message: Message,
     },
     /// A field is missing, unknown, or has a value it cannot have.
     Field {
@@ -33,21 +35,21 @@ pub enum ConfigError {
         /// The path of the field, such as `source.key`.
         field: String,
         /// What is wrong and what to do.
-        message: String,
+        message: Message,
     },
     /// A library has refused a setting, with a text that names the field.
     Refused {
         /// The configuration.
         file: PathBuf,
         /// The field, what is wrong and what to do.
-        message: String,
+        message: Message,
     },
     /// The sink's own settings are not what it wants.
     Sink {
         /// The configuration.
         file: PathBuf,
-        /// One text for each setting.
-        wrong: Vec<String>,
+        /// The settings that are wrong.
+        wrong: Vec<Violation>,
     },
     /// The schema that the sink came with cannot be used.
     Schema(
@@ -58,12 +60,17 @@ pub enum ConfigError {
 
 impl ConfigError {
     /// An error about a field.
-    pub(crate) fn at(file: &Path, line: Option<usize>, field: &str, why: impl ToString) -> Self {
+    pub(crate) fn at(
+        file: &Path,
+        line: Option<usize>,
+        field: &str,
+        why: impl Into<Message>,
+    ) -> Self {
         Self::Field {
             file: file.to_owned(),
             line,
             field: field.to_owned(),
-            message: why.to_string(),
+            message: why.into(),
         }
     }
 
@@ -80,9 +87,7 @@ impl ConfigError {
     }
 
     /// The problem and the remedy as data.
-    #[allow(clippy::disallowed_methods, reason = "released `ConfigError`")]
     pub fn message(&self) -> Message {
-        // The variants are released, so the advice in their strings cannot get a field of its own.
         match self {
             Self::Read { file, source } => {
                 let file = file.display();
@@ -95,9 +100,9 @@ impl ConfigError {
                 file,
                 line,
                 message,
-            } => {
-                Message::parse(message).after(format!("{}:{line}: invalid TOML: ", file.display()))
-            }
+            } => message
+                .clone()
+                .after(format!("{}:{line}: invalid TOML: ", file.display())),
             Self::Field {
                 file,
                 line,
@@ -117,13 +122,18 @@ impl ConfigError {
                 located.advise("`mz-wasm-sink example-config` explains every setting")
             }
             Self::Refused { file, message } => {
-                Message::parse(message).after(format!("{}: ", file.display()))
+                message.clone().after(format!("{}: ", file.display()))
             }
             Self::Sink { file, wrong } => {
-                let all = wrong.join("; ");
-                let message = match all.split_once(": ") {
-                    Some((field, rest)) => located(file, None, field, rest),
-                    None => Message::parse(&all).after(format!("{}: ", file.display())),
+                let message = match wrong.split_first() {
+                    Some((first, others)) => {
+                        let first = located(file, None, &first.subject, &first.message);
+                        others
+                            .iter()
+                            .map(Violation::to_message)
+                            .fold(first, Message::and)
+                    }
+                    None => Message::new(file.display()),
                 };
                 message.advise("`mz-wasm-sink inspect` shows the settings of a sink")
             }
@@ -153,9 +163,9 @@ impl std::fmt::Display for ConfigError {
 }
 
 /// The file, the line and the field are the first three parts, for [`ConfigError::field_in`].
-#[allow(clippy::disallowed_methods, reason = "released `ConfigError`")]
-fn located(file: &Path, line: Option<usize>, field: &str, message: &str) -> Message {
-    Message::parse(message)
+fn located(file: &Path, line: Option<usize>, field: &str, message: &Message) -> Message {
+    message
+        .clone()
         .after(": ")
         .after(field)
         .after(line.map_or_else(|| ": ".to_owned(), |line| format!(":{line}: ")))
@@ -163,16 +173,23 @@ fn located(file: &Path, line: Option<usize>, field: &str, message: &str) -> Mess
 }
 
 /// An error about a file.
-pub(crate) fn refused(path: &Path, message: impl ToString) -> ConfigError {
+pub(crate) fn refused(path: &Path, message: impl Into<Message>) -> ConfigError {
     ConfigError::Refused {
         file: path.to_owned(),
-        message: message.to_string(),
+        message: message.into(),
     }
 }
 
-/// Advice for a misspelled name, if one of `known` is close to it.
-pub(crate) fn correction<'a>(name: &str, known: impl Iterator<Item = &'a str>) -> Option<String> {
-    closest(name, known).map(|closest| format!("; rename it to `{closest}`"))
+/// Adds the advice to correct a misspelled name to `problem`, if one of `known` is close to it.
+pub(crate) fn with_correction<'a>(
+    problem: Message,
+    name: &str,
+    known: impl Iterator<Item = &'a str>,
+) -> Message {
+    match closest(name, known) {
+        Some(closest) => problem.advise(format!("rename it to `{closest}`")),
+        None => problem,
+    }
 }
 
 /// The one of `known` that `name` probably misspells.
@@ -188,11 +205,11 @@ pub fn closest<'a>(name: &str, known: impl Iterator<Item = &'a str>) -> Option<&
 pub(crate) struct Issue {
     pub field: String,
     span: Range<usize>,
-    message: String,
+    message: Message,
 }
 
 impl Issue {
-    pub fn new(field: &str, span: Range<usize>, message: &str) -> Self {
+    pub fn new(field: &str, span: Range<usize>, message: impl Into<Message>) -> Self {
         Self {
             field: field.into(),
             span,
@@ -200,9 +217,13 @@ impl Issue {
         }
     }
 
+    pub fn message(&self) -> Message {
+        self.message.clone().after(format!("{}: ", self.field))
+    }
+
     pub fn in_file(&self, text: &str, path: &Path) -> ConfigError {
         let line = line(text, Some(self.span.clone()));
-        ConfigError::at(path, line, &self.field, &self.message)
+        ConfigError::at(path, line, &self.field, self.message.clone())
     }
 }
 

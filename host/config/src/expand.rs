@@ -6,6 +6,7 @@
 
 use std::path::Path;
 
+use mz_sink_message::{Message, setting};
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
@@ -104,12 +105,14 @@ impl Expander<'_> {
         let span = value.span();
         match value.get_mut() {
             DeValue::String(text) => {
-                let issue = |message: &str| Issue::new(field, span.clone(), message);
+                let issue = |message: Message| Issue::new(field, span.clone(), message);
                 if let Some(reason) = self.reason_to_keep(field, text) {
-                    self.notes.warnings.push(issue(&format!(
-                        "${{...}} is not expanded {reason}; add expand_env = true at the top of \
-                         the file to expand it, or expand_env = false to keep it"
-                    )));
+                    self.notes.warnings.push(issue(
+                        Message::new(format!("${{...}} is not expanded {reason}")).advise(
+                            "add expand_env = true at the top of the file to expand it, or \
+                             expand_env = false to keep it",
+                        ),
+                    ));
                 } else {
                     *text = self.string(field, text, issue)?.into();
                 }
@@ -150,7 +153,7 @@ impl Expander<'_> {
         &mut self,
         field: &str,
         text: &str,
-        issue: impl Fn(&str) -> Issue,
+        issue: impl Fn(Message) -> Issue,
     ) -> Result<String, Issue> {
         let mut expanded = String::new();
         let mut rest = text;
@@ -163,26 +166,42 @@ impl Expander<'_> {
             let name = found.name;
             if !is_for_sink(field) && found.source == text && takes_name(field) {
                 // Expanding it would put the credential into errors about an unknown name.
-                return Err(issue(&format!(
-                    "takes a name, not a value; use {name:?} without ${{...}} in password_env, or \
-                     in env under [secrets.NAME]"
-                )));
+                return Err(issue(
+                    Message::new("takes a name, not a value").advise_with(
+                        "use {} without ${...} in password_env, or in env under [{}]",
+                        [
+                            mz_sink_message::text(format!("{name:?}")),
+                            setting("secrets.NAME"),
+                        ],
+                    ),
+                ));
             }
             if is_for_sink(field) && (is_credential(name) || is_credential(field)) {
-                self.notes.warnings.push(issue(&format!(
-                    "{name} looks like a credential, and the sink can read its settings; add \
-                     [secrets.NAME] with env = {name:?} and hosts, and use {{{{secret:NAME}}}} in a \
-                     header"
-                )));
+                self.notes.warnings.push(issue(
+                    Message::new(format!(
+                        "{name} looks like a credential, and the sink can read its settings"
+                    ))
+                    .advise_with(
+                        "add [{}] with env = {} and hosts, and use {{secret:NAME}} in a header",
+                        [
+                            setting("secrets.NAME"),
+                            mz_sink_message::text(format!("{name:?}")),
+                        ],
+                    ),
+                ));
             }
             let value =
                 (self.env)(name).filter(|value| !value.is_empty() || found.default.is_none());
             let value = value.as_deref().or(found.default);
             if value.is_none() {
-                let unset = issue(&format!(
-                    "the environment variable {name} is not set; set it, provide a default with \
-                     ${{{name}:-default}}, or write $${{{name}}} for the literal text"
-                ));
+                let unset = issue(
+                    Message::new(format!("the environment variable {name} is not set")).advise(
+                        format!(
+                            "set it, provide a default with ${{{name}:-default}}, or write \
+                             $${{{name}}} for the literal text"
+                        ),
+                    ),
+                );
                 if self.is_strict || is_in_origin(field, text, found.after) {
                     return Err(unset);
                 }

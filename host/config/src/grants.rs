@@ -3,6 +3,7 @@
 use std::fmt;
 use std::path::PathBuf;
 
+use mz_sink_message::Message;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde::de::value::MapAccessDeserializer;
@@ -35,10 +36,11 @@ impl Grants {
     }
 
     /// Validates the section. The error is the field and what is wrong with it.
-    pub(super) fn check(&self) -> Result<(), (String, String)> {
+    pub(super) fn check(&self) -> Result<(), (String, Message)> {
         match &self.proxy {
             Some(proxy) if proxy.username.is_some() != proxy.password_secret.is_some() => {
-                let message = "must be set together with username; set both or neither";
+                let message = Message::new("must be set together with username")
+                    .advise("set both or neither");
                 Err(("grants.proxy.password_secret".into(), message.into()))
             }
             _ => Ok(()),

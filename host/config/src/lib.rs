@@ -48,6 +48,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use mz_sink_core::other_rows::OtherRows;
+use mz_sink_message::Message;
 use serde_json::{Map, Value};
 
 pub use admin::{Admin, ServerTls, TokenSource};
@@ -235,13 +236,13 @@ impl Config {
     }
 
     /// The warnings about `${VAR}`.
-    pub fn warnings(&self) -> impl Iterator<Item = String> {
-        self.notes.warnings.iter().map(ToString::to_string)
+    pub fn warnings(&self) -> impl Iterator<Item = Message> {
+        self.notes.warnings.iter().map(error::Issue::message)
     }
 
     /// A message for each `${VAR}` that was kept as text because the variable is not set.
-    pub fn unset_variables(&self) -> impl Iterator<Item = String> {
-        self.notes.unset.iter().map(ToString::to_string)
+    pub fn unset_variables(&self) -> impl Iterator<Item = Message> {
+        self.notes.unset.iter().map(error::Issue::message)
     }
 
     /// A checked configuration. Errors name `path`, the file that its author can change.
@@ -306,7 +307,8 @@ impl Config {
 
     /// Converts the table `section` to the JSON that a sink gets.
     fn json(&self, section: &str, table: &toml::Table) -> Result<Map<String, Value>, ConfigError> {
-        let message = "nan and inf cannot be passed to a sink; use a finite number or a string";
+        let message = Message::new("nan and inf cannot be passed to a sink")
+            .advise("use a finite number or a string");
         values::object(section, table).map_err(|field| self.wrong(&field, message))
     }
 
@@ -402,10 +404,8 @@ impl Config {
     pub fn registry(&self, image: &Image) -> Result<Option<(&str, &Registry)>, ConfigError> {
         match registry::find(&self.registries, image) {
             None if !self.registries.is_empty() => {
-                let message = format!(
-                    "no entry matches {image}; add one with its url, or remove all entries to \
-                     allow any registry"
-                );
+                let message = Message::new(format!("no entry matches {image}"))
+                    .advise("add one with its url, or remove all entries to allow any registry");
                 Err(self.wrong("registries", message))
             }
             found => Ok(found),
@@ -429,7 +429,7 @@ impl Config {
     }
 
     /// An error about one field of this file.
-    pub fn wrong(&self, field: &str, message: impl ToString) -> ConfigError {
+    pub fn wrong(&self, field: &str, message: impl Into<Message>) -> ConfigError {
         let is_granted = GRANTED.iter().any(|section| field.starts_with(section));
         let of_operator = if is_granted {
             self.operator_file.as_ref()
@@ -440,15 +440,15 @@ impl Config {
     }
 
     /// An error about what is granted, whose text names the field.
-    pub fn refused(&self, message: impl ToString) -> ConfigError {
+    pub fn refused(&self, message: impl Into<Message>) -> ConfigError {
         error::refused(self.operator_file.as_ref().unwrap_or(&self.file), message)
     }
 
     /// An error about the URL of Materialize, which may come from elsewhere.
-    pub fn refused_url(&self, message: impl ToString) -> ConfigError {
-        let message = message.to_string();
+    pub fn refused_url(&self, message: impl Into<Message>) -> ConfigError {
+        let message = message.into();
         self.refused(if self.url_from_environment {
-            format!("materialize.url is taken from MATERIALIZE_URL, which is invalid: {message}")
+            message.after("materialize.url is taken from MATERIALIZE_URL, which is invalid: ")
         } else {
             message
         })

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytesize::{GIB, MIB};
+use mz_sink_message::{Message, setting};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
@@ -142,8 +143,9 @@ impl Default for Limits {
 
 impl Limits {
     /// Checks what serde cannot see. The error is the setting and what is wrong with it.
-    pub(super) fn check(&self) -> Result<(), (String, String)> {
-        let wrong = |setting: &str, message: String| Err((format!("limits.{setting}"), message));
+    pub(super) fn check(&self) -> Result<(), (String, Message)> {
+        let wrong =
+            |setting: &str, message: String| Err((format!("limits.{setting}"), message.into()));
         for (setting, value) in [
             ("memory", self.memory),
             ("host_memory", self.host_memory),
@@ -185,49 +187,59 @@ impl Limits {
 
     /// Settings that are valid but probably a mistake, on a machine with `machine` bytes of memory.
     /// Each text names the setting and says what to do.
-    pub fn warnings(&self, machine: u64) -> Vec<String> {
+    pub fn warnings(&self, machine: u64) -> Vec<Message> {
         let mut warnings = Vec::new();
-        let mut warn = |is_unwise: bool, text: String| warnings.extend(is_unwise.then_some(text));
+        let mut warn = |is_unwise: bool, text: Message| warnings.extend(is_unwise.then_some(text));
         warn(
             self.memory.saturating_add(self.host_memory) > machine,
-            format!(
-                "limits.memory and limits.host_memory exceed this machine's {} MiB of memory, so \
-                 the system may kill the process before a limit applies; lower one of them",
+            Message::new(format!(
+                "limits.memory and limits.host_memory exceed this machine's {} MiB of \
+                         memory, so the system may kill the process before a limit applies",
                 machine / MIB
-            ),
+            ))
+            .advise("lower one of them"),
         );
         warn(
             self.component.compile_memory > machine,
-            format!(
-                "limits.component.compile_memory exceeds this machine's {} MiB of memory, so the \
-                 system may kill the process before the limit applies; lower it",
+            Message::new(format!(
+                "limits.component.compile_memory exceeds this machine's {} MiB of \
+                         memory, so the system may kill the process before the limit applies",
                 machine / MIB
-            ),
+            ))
+            .advise("lower it"),
         );
         warn(
             self.renew_above >= self.memory,
-            "limits.renew_above is not below limits.memory: a sink that never releases memory is \
-             stopped before it can get a new instance; lower it"
-                .into(),
+            Message::new(
+                "limits.renew_above is not below limits.memory: a sink that never releases \
+                     memory is stopped before it can get a new instance",
+            )
+            .advise("lower it"),
         );
         warn(
             // The body is in the host twice for a moment: as the sink hands it over, and as it is
             // sent.
             self.http_request > self.host_memory / 2,
-            "limits.http_request is more than half of limits.host_memory: a request of that size \
-             is refused; raise limits.host_memory"
-                .into(),
+            Message::new(
+                "limits.http_request is more than half of limits.host_memory: a request of \
+                     that size is refused",
+            )
+            .advise_with("raise {}", [setting("limits.host_memory")]),
         );
         warn(
             self.idle_timeout <= self.http_timeout,
-            "limits.idle_timeout is not above limits.http_timeout: one slow response aborts the \
-             whole call; raise it"
-                .into(),
+            Message::new(
+                "limits.idle_timeout is not above limits.http_timeout: one slow response \
+                     aborts the whole call",
+            )
+            .advise("raise it"),
         );
         warn(
             self.call_timeout < self.idle_timeout,
-            "limits.call_timeout is below limits.idle_timeout, which then has no effect; raise it"
-                .into(),
+            Message::new(
+                "limits.call_timeout is below limits.idle_timeout, which then has no effect",
+            )
+            .advise("raise it"),
         );
         warnings
     }

@@ -4,11 +4,12 @@ use std::io::ErrorKind;
 use std::ops::Range;
 use std::path::Path;
 
+use mz_sink_message::{Message, assign_in};
 use serde::de::DeserializeOwned;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-use super::error::{ConfigError, Issue, line, refused};
+use super::error::{ConfigError, Issue, line, refused, with_correction};
 use super::expand::{Notes, expand};
 use super::{input, postgres, shape};
 
@@ -32,10 +33,13 @@ impl Notes {
 
 pub(super) fn read_file(path: &Path) -> Result<String, ConfigError> {
     input::read_text(path, input::MAX_FILE).map_err(|source| match source.kind() {
-        ErrorKind::InvalidData => refused(path, "is not UTF-8; save it as UTF-8"),
+        ErrorKind::InvalidData => refused(
+            path,
+            Message::new("is not UTF-8").advise("save it as UTF-8"),
+        ),
         ErrorKind::FileTooLarge => refused(
             path,
-            format!("{source}; check the path, or shorten the file"),
+            Message::new(source).advise("check the path, or shorten the file"),
         ),
         _ => ConfigError::Read {
             file: path.to_owned(),
@@ -68,7 +72,7 @@ fn document<'a>(text: &'a str, path: &Path) -> Result<Spanned<DeTable<'a>>, Conf
     let syntax = |error: toml::de::Error| ConfigError::Syntax {
         file: path.to_owned(),
         line: line(text, error.span()).unwrap_or(1),
-        message: without_values(error.message()) + paste_hint(text, error.span()),
+        message: with_paste_hint(without_values(error.message()).into(), text, error.span()),
     };
     shape::check(text).map_err(|(at, why)| ConfigError::Syntax {
         file: path.to_owned(),
@@ -95,29 +99,30 @@ fn deserialize<T: DeserializeOwned>(
 }
 
 /// Names what pasting from a page or a chat may have left in the line of a syntax error.
-fn paste_hint(text: &str, span: Option<Range<usize>>) -> &'static str {
+fn with_paste_hint(problem: Message, text: &str, span: Option<Range<usize>>) -> Message {
     let found = line(text, span).and_then(|number| text.lines().nth(number - 1));
     match found.unwrap_or_default() {
-        line if line.starts_with("```") => "; remove the Markdown fence",
-        line if line.contains(['\u{a0}', '\u{202f}', '\u{200b}']) => {
-            "; this line has a non-breaking or zero-width space: retype its spaces"
+        line if line.starts_with("```") => problem.advise("remove the Markdown fence"),
+        line if line.contains(['\u{a0}', '\u{202f}', '\u{200b}']) => problem
+            .append("; this line has a non-breaking or zero-width space")
+            .advise("retype its spaces"),
+        line if line.contains(['“', '”', '‘', '’']) => {
+            problem.advise("use straight quotes")
         }
-        line if line.contains(['“', '”', '‘', '’']) => "; use straight quotes",
-        _ => "",
+        _ => problem,
     }
 }
 
-fn check_version(table: &toml::Table) -> Result<(), String> {
+fn check_version(table: &toml::Table) -> Result<(), Message> {
     match table.get("version").map(toml::Value::as_integer) {
         None | Some(Some(1..=VERSION)) => Ok(()),
-        Some(Some(newer)) if newer > VERSION => Err(format!(
-            "the file has version {newer}, but this mz-wasm-sink supports up to version {VERSION}; \
-             use a newer mz-wasm-sink"
-        )),
-        Some(Some(_)) => Err(format!("must be 1 or {VERSION}")),
-        Some(None) => Err(format!(
-            "must be a number without quotes, such as {VERSION}"
-        )),
+        Some(Some(newer)) if newer > VERSION => Err(Message::new(format!(
+            "the file has version {newer}, but this mz-wasm-sink supports up to version \
+                     {VERSION}"
+        ))
+        .advise("use a newer mz-wasm-sink")),
+        Some(Some(_)) => Err(format!("must be 1 or {VERSION}").into()),
+        Some(None) => Err(format!("must be a number without quotes, such as {VERSION}").into()),
     }
 }
 
@@ -138,49 +143,60 @@ pub(super) fn line_of(text: &str, field: &str) -> Option<usize> {
 }
 
 /// The field and the text of a serde error.
-pub(super) fn explain(error: &serde_path_to_error::Error<toml::de::Error>) -> (String, String) {
+pub(super) fn explain(error: &serde_path_to_error::Error<toml::de::Error>) -> (String, Message) {
     let path = error.path().to_string();
     let message = error.inner().message();
     let missing = message
         .strip_prefix("missing field `")
         .and_then(|rest| rest.strip_suffix('`'));
     match missing {
-        Some(name) if path == "." => (name.into(), "is missing; add it".into()),
-        Some(name) => (format!("{path}.{name}"), "is missing; add it".into()),
+        Some(name) if path == "." => (name.into(), Message::new("is missing").advise("add it")),
+        Some(name) => (
+            format!("{path}.{name}"),
+            Message::new("is missing").advise("add it"),
+        ),
         None if message.starts_with("unknown field `password`")
             && (path.starts_with("materialize.") || path.starts_with("postgres.")) =>
         {
             (
                 path,
-                "is not allowed in this file; use password_env or password_file".into(),
+                Message::new("is not allowed in this file")
+                    .advise("use password_env or password_file"),
             )
         }
         None if path == "grants.http_private" => (
             path,
-            "is now set per server; remove it, and use `http = [{ url = \"https://...\", \
-             private = [\"...\"] }]` in [grants]"
-                .into(),
+            Message::new("is now set per server").advise_with(
+                "remove it, and use {}",
+                [assign_in(
+                    "grants",
+                    "http",
+                    "[{ url = \"https://...\", private = [\"...\"] }]",
+                )],
+            ),
         ),
         None if message.starts_with("unknown variant `stall`") && message.contains("`stop`") => (
             path,
-            "\"stall\" is now called \"stop\"; use \"stop\"".into(),
+            Message::new("\"stall\" is now called \"stop\"").advise("use \"stop\""),
         ),
         None => (
             path,
-            corrected(message).unwrap_or_else(|| without_rust_types(without_values(message))),
+            corrected(message)
+                .unwrap_or_else(|| without_rust_types(without_values(message)).into()),
         ),
     }
 }
 
 impl ConfigError {
     /// The name of an unknown top-level field that resembles no known one.
-    pub fn unknown_section(&self) -> Option<&str> {
+    pub fn unknown_section(&self) -> Option<String> {
         let Self::Field { message, .. } = self else {
             return None;
         };
-        let (name, known) = unknown_field(message)?;
+        let message = message.to_string();
+        let (name, known) = unknown_field(&message)?;
         // The top-level fields of every file begin with `version`.
-        known.starts_with("one of `version`").then_some(name)
+        known.starts_with("one of `version`").then(|| name.into())
     }
 }
 
@@ -192,10 +208,11 @@ fn unknown_field(message: &str) -> Option<(&str, &str)> {
 }
 
 /// Replaces serde's list of fields by the one that was probably meant.
-fn corrected(message: &str) -> Option<String> {
+fn corrected(message: &str) -> Option<Message> {
     let (name, known) = unknown_field(message)?;
-    let advice = super::error::correction(name, known.split('`').skip(1).step_by(2))?;
-    Some(format!("unknown field `{name}`{advice}"))
+    let problem = Message::new(format!("unknown field `{name}`"));
+    let corrected = with_correction(problem, name, known.split('`').skip(1).step_by(2));
+    (!corrected.remedy().is_empty()).then_some(corrected)
 }
 
 /// Replaces the name of a Rust type at the end of serde's error.

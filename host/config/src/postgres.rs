@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use mz_sink_message::Message;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use toml::Spanned;
@@ -59,14 +60,15 @@ impl std::fmt::Debug for PostgresConnection {
 
 impl PostgresConnection {
     /// Checks what serde cannot see. The error is the field and what is wrong with it.
-    pub(super) fn check(&self) -> Result<(), (&'static str, String)> {
+    pub(super) fn check(&self) -> Result<(), (&'static str, Message)> {
         match (&self.url, &self.url_secret) {
             (None, None) => {
-                let message = "is missing; add it, or name a secret with url_secret";
+                let message =
+                    Message::new("is missing").advise("add it, or name a secret with url_secret");
                 return Err(("url", message.into()));
             }
             (Some(_), Some(_)) => {
-                let message = "conflicts with url; keep one of them";
+                let message = Message::new("conflicts with url").advise("keep one of them");
                 return Err(("url_secret", message.into()));
             }
             _ => {}
@@ -136,7 +138,7 @@ pub(super) fn desugar_passwords(file: &mut DeTable) -> Result<(), Issue> {
             return Err(Issue::new(
                 &field,
                 own.span(),
-                "this name is reserved; choose another",
+                Message::new("this name is reserved").advise("choose another"),
             ));
         }
     }

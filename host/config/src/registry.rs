@@ -5,6 +5,7 @@ use std::ffi::OsString;
 use std::fmt;
 use std::path::PathBuf;
 
+use mz_sink_message::Message;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use url::Url;
@@ -26,7 +27,7 @@ impl ComponentPlace {
     ///
     /// # Errors
     /// What is wrong with the name, and what to do.
-    pub fn read(text: OsString) -> Result<Self, String> {
+    pub fn read(text: OsString) -> Result<Self, Message> {
         match text.to_str() {
             Some(name) if name.starts_with(SCHEME) => Image::parse(name).map(Self::Image),
             _ => Ok(Self::File(text.into())),
@@ -59,11 +60,14 @@ impl Image {
     ///
     /// # Errors
     /// What is wrong with it, and what to do.
-    pub fn parse(text: &str) -> Result<Self, String> {
+    pub fn parse(text: &str) -> Result<Self, Message> {
         let name = text.strip_prefix(SCHEME).ok_or("must begin with oci://")?;
         let (name, digest) = name.split_once('@').ok_or(
-            "has no digest, and a name or tag alone can later resolve to a different component; \
-             add @sha256: and the digest that the registry shows",
+            Message::new(
+                "has no digest, and a name or tag alone can later resolve to a different \
+                     component",
+            )
+            .advise("add @sha256: and the digest that the registry shows"),
         )?;
         if !is_digest(digest) {
             return Err("must end with @sha256: and 64 lowercase hex digits".into());
@@ -97,7 +101,7 @@ impl fmt::Display for Image {
 }
 
 /// Splits `host/name` into the host and the name, which can be empty.
-fn split(place: &str) -> Result<(String, String), String> {
+fn split(place: &str) -> Result<(String, String), Message> {
     let (host, name) = place.split_once('/').unwrap_or((place, ""));
     let url = super::parse_url(&format!("https://{host}"));
     let is_host = |url: &Url| {
@@ -111,7 +115,8 @@ fn split(place: &str) -> Result<(String, String), String> {
     if !url.is_ok_and(|url| is_host(&url)) {
         return Err(format!(
             "must have a lowercase registry host after {SCHEME}, with its port unless that is 443"
-        ));
+        )
+        .into());
     }
     let is_usual = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
     let is_part = |part: &str| {
@@ -121,9 +126,8 @@ fn split(place: &str) -> Result<(String, String), String> {
     };
     match name.is_empty() || name.split('/').all(is_part) {
         true => Ok((host.to_owned(), name.to_owned())),
-        false => {
-            Err("has an invalid repository name; use only a-z 0-9 . _ - between slashes".into())
-        }
+        false => Err(Message::new("has an invalid repository name")
+            .advise("use only a-z 0-9 . _ - between slashes")),
     }
 }
 
@@ -159,7 +163,7 @@ impl Registry {
         [&mut self.public_key, &mut self.certificates]
     }
 
-    fn place(&self) -> Result<(String, String), String> {
+    fn place(&self) -> Result<(String, String), Message> {
         let place = self.url.strip_prefix(SCHEME);
         split(place.ok_or("must begin with oci://")?)
     }
@@ -172,7 +176,7 @@ impl Registry {
         (registry == image.registry && is_whole).then_some(begin.len())
     }
 
-    pub(super) fn check(&self) -> Result<(), (&'static str, String)> {
+    pub(super) fn check(&self) -> Result<(), (&'static str, Message)> {
         self.place().map_err(|message| ("url", message))?;
         match (&self.username, &self.password_secret) {
             (Some(_), None) => Err((
@@ -266,7 +270,7 @@ mod tests {
             (with("oci://ghcr.io/a%2fb"), "invalid repository name"),
         ] {
             let error = Image::parse(&name).unwrap_err();
-            assert!(error.contains(says), "{name}: {error}");
+            assert!(error.to_string().contains(says), "{name}: {error}");
         }
     }
 

@@ -5,10 +5,11 @@ use std::cell::LazyCell;
 use jsonschema::error::ValidationErrorKind;
 use jsonschema::{PatternOptions, ValidationError, Validator};
 use mz_sink_core::declared::{self, Declaration};
+use mz_sink_message::Message;
 use serde_json::Value;
 
 use super::Violation;
-use super::error::{ConfigError, correction};
+use super::error::{ConfigError, with_correction};
 
 mod effort;
 
@@ -44,10 +45,10 @@ pub(super) fn violations(schema_json: &str, config: &Value) -> Result<Vec<Violat
                 return Some(missing);
             }
             let found = unknown_setting(&place, error, &schema)
-                .unwrap_or_else(|| Violation::invalid(&place, &describe(error, &causes)));
+                .unwrap_or_else(|| Violation::invalid(&place, describe(error, &causes)));
             (index < SHOWN).then(|| Violation {
-                message: short(&found.message),
-                text: short(&found.text),
+                message: found.message.map_text(short).bounded(TEXT),
+                subject: short(&found.subject),
                 ..found
             })
         })
@@ -111,13 +112,13 @@ fn unknown_setting(place: &str, error: &ValidationError, schema: &Value) -> Opti
         .pointer(&format!("{object}/properties"))?
         .as_object()?;
     let describe = |name: &String| {
-        let advice = correction(name, known.keys().map(String::as_str));
-        format!("unknown setting `{name}`{}", advice.unwrap_or_default())
+        let problem = Message::new(format!("unknown setting `{name}`"));
+        with_correction(problem, name, known.keys().map(String::as_str))
     };
-    let message = Vec::from_iter(unexpected.iter().map(describe)).join("; ");
+    let message = unexpected.iter().map(describe).reduce(Message::and)?;
     Some(Violation {
         field: format!("{place}.{}", unexpected.first()?),
-        ..Violation::invalid(place, &message)
+        ..Violation::invalid(place, message)
     })
 }
 

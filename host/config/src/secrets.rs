@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 pub use mz_sink_connect::secret::from_file;
 use mz_sink_connect::secret::{LONGEST, read, trimmed};
+use mz_sink_message::{Message, setting, text};
 use rustix::process::{Pid, Signal, kill_process_group};
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -92,18 +93,20 @@ impl std::fmt::Debug for SecretValue {
 }
 
 /// The content of an environment variable.
-pub(super) fn from_env(name: &str, value: Option<&String>) -> Result<String, String> {
+pub(super) fn from_env(name: &str, value: Option<&String>) -> Result<String, Message> {
     match value.map(|value| mz_sink_files::without_bom(value)) {
         Some(value) if !value.is_empty() => Ok(value.into()),
-        _ if !may_be_variable(name) => Err(
-            "there is no environment variable of this name (not shown, because it may be the \
-             secret itself); use the name of a variable that holds the secret"
-                .into(),
+        _ if !may_be_variable(name) => Err(Message::new(
+            "there is no environment variable of this name (not shown, because it may be \
+                     the secret itself)",
+        )
+        .advise("use the name of a variable that holds the secret")),
+        Some(_) => {
+            Err(Message::new(format!("the environment variable {name} is empty")).advise("set it"))
+        }
+        None => Err(
+            Message::new(format!("the environment variable {name} is not set")).advise("set it"),
         ),
-        Some(_) => Err(format!("the environment variable {name} is empty; set it")),
-        None => Err(format!(
-            "the environment variable {name} is not set; set it"
-        )),
     }
 }
 
@@ -120,10 +123,10 @@ fn may_be_variable(name: &str) -> bool {
 /// What a command writes, without a newline at its end. What it writes to standard error, which
 /// may hold secrets too, is not kept. If it fails, it runs again after each of `pauses_ms`,
 /// all within `limit`.
-fn from_command(command: &[String], limit: Duration, pauses_ms: &[u64]) -> Result<String, String> {
+fn from_command(command: &[String], limit: Duration, pauses_ms: &[u64]) -> Result<String, Message> {
     let (program, arguments) = command
         .split_first()
-        .ok_or("the list is empty; name a program and its arguments")?;
+        .ok_or(Message::new("the list is empty").advise("name a program and its arguments"))?;
     let mut child = Command::new(program)
         .args(arguments)
         .stdin(Stdio::null())
@@ -131,7 +134,9 @@ fn from_command(command: &[String], limit: Duration, pauses_ms: &[u64]) -> Resul
         .stderr(Stdio::null())
         .process_group(0)
         .spawn()
-        .map_err(|error| format!("cannot run {program}: {error}; check the path"))?;
+        .map_err(|error| {
+            Message::new(format!("cannot run {program}: {error}")).advise("check the path")
+        })?;
     let output = child.stdout.take();
     let (sender, written) = std::sync::mpsc::channel();
     // The read needs a thread of its own: a process that the command has started may hold the pipe
@@ -144,16 +149,18 @@ fn from_command(command: &[String], limit: Duration, pauses_ms: &[u64]) -> Resul
     let written = written.recv_timeout(limit).ok();
     if let Some(Ok(Some(None))) = written {
         stop(&mut child);
-        return Err(format!(
-            "{program} wrote more than {LONGEST} bytes; it must write only the secret"
-        ));
+        return Err(
+            Message::new(format!("{program} wrote more than {LONGEST} bytes"))
+                .advise("it must write only the secret"),
+        );
     }
     let ended = written.and_then(|written| Some((written, end(&mut child, started, limit)?)));
     let Some((written, status)) = ended else {
         stop(&mut child);
-        return Err(format!(
-            "{program} did not exit within {limit:?}; it must print the secret and exit"
-        ));
+        return Err(
+            Message::new(format!("{program} did not exit within {limit:?}"))
+                .advise("it must print the secret and exit"),
+        );
     };
     if !status.success()
         && let [pause, later @ ..] = pauses_ms
@@ -164,15 +171,18 @@ fn from_command(command: &[String], limit: Duration, pauses_ms: &[u64]) -> Resul
         return from_command(command, left, later);
     }
     match written {
-        _ if !status.success() => Err(format!(
-            "{program} failed ({status}), and its standard error is hidden because it may contain \
-             secrets; run the command manually, as the same user, to see why"
-        )),
-        Ok(text) => trimmed(text.flatten().unwrap_or_default())
-            .ok_or_else(|| format!("{program} wrote nothing; it must write the secret")),
-        Err(_) => Err(format!(
-            "{program} wrote output that is not UTF-8; it must write the secret"
-        )),
+        _ if !status.success() => Err(Message::new(format!(
+            "{program} failed ({status}), and its standard error is hidden because it \
+                     may contain secrets"
+        ))
+        .advise("run the command manually, as the same user, to see why")),
+        Ok(text) => trimmed(text.flatten().unwrap_or_default()).ok_or_else(|| {
+            Message::new(format!("{program} wrote nothing")).advise("it must write the secret")
+        }),
+        Err(_) => Err(
+            Message::new(format!("{program} wrote output that is not UTF-8"))
+                .advise("it must write the secret"),
+        ),
     }
 }
 
@@ -197,7 +207,7 @@ fn end(child: &mut Child, started: Instant, limit: Duration) -> Option<ExitStatu
 
 impl SecretSource {
     /// What is wrong with it, before anything is read.
-    pub(super) fn check(&self) -> Result<(), String> {
+    pub(super) fn check(&self) -> Result<(), Message> {
         let origins = [
             self.env.is_some(),
             self.file.is_some(),
@@ -205,8 +215,9 @@ impl SecretSource {
         ];
         match origins.iter().filter(|given| **given).count() {
             1 => Ok(()),
-            0 => Err("has no source; add env, file or command".into()),
-            _ => Err("has more than one source; keep one of env, file and command".into()),
+            0 => Err(Message::new("has no source").advise("add env, file or command")),
+            _ => Err(Message::new("has more than one source")
+                .advise("keep one of env, file and command")),
         }
     }
 
@@ -235,7 +246,10 @@ impl SecretSource {
 
     /// Reads it; `variable` is the content of its environment variable. The error names the
     /// field below the secret.
-    pub(super) fn read(&self, variable: Option<&String>) -> Result<String, (&'static str, String)> {
+    pub(super) fn read(
+        &self,
+        variable: Option<&String>,
+    ) -> Result<String, (&'static str, Message)> {
         match (&self.env, &self.file, &self.command) {
             (Some(name), ..) => from_env(name, variable).map_err(|e| ("env", e)),
             (_, Some(path), _) => from_file(path).map_err(|e| ("file", e)),
@@ -253,18 +267,19 @@ impl SecretSource {
 pub(super) fn check_of_host(
     name: &str,
     secrets: &BTreeMap<String, SecretSource>,
-) -> Result<(), String> {
+) -> Result<(), Message> {
     let Some(secret) = secrets.get(name) else {
-        return Err(format!(
-            "names a secret that does not exist; add [secrets.{name}]"
-        ));
+        return Err(Message::new("names a secret that does not exist")
+            .advise_with("add [{}]", [setting(&format!("secrets.{name}"))]));
     };
     match secret.binding() {
         None => Ok(()),
-        Some(setting) => Err(format!(
-            "names a secret that the sink can send over HTTP; remove {setting} from \
-             [secrets.{name}], or add another secret"
-        )),
+        Some(binding) => Err(
+            Message::new("names a secret that the sink can send over HTTP").advise_with(
+                "remove {} from [{}], or add another secret",
+                [text(binding), setting(&format!("secrets.{name}"))],
+            ),
+        ),
     }
 }
 
@@ -273,7 +288,7 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
 
-    fn run(script: &str, limit: Duration) -> Result<String, String> {
+    fn run(script: &str, limit: Duration) -> Result<String, Message> {
         from_command(&["sh", "-c", script].map(Into::into), limit, &[0, 0])
     }
 
@@ -294,23 +309,37 @@ mod tests {
     fn a_command_that_fails_does_not_give_what_it_wrote() {
         let script = "echo s3cret; echo s3cret >&2; exit 3";
         let error = run(script, COMMAND_LIMIT).unwrap_err();
-        assert!(error.starts_with("sh failed (exit status: 3), "), "{error}");
-        assert!(error.contains("manually") && !error.contains("s3cret"));
+        assert!(
+            error
+                .to_string()
+                .starts_with("sh failed (exit status: 3), "),
+            "{error}"
+        );
+        assert!(error.to_string().contains("manually") && !error.to_string().contains("s3cret"));
     }
 
     #[test]
     fn what_is_too_long_for_a_secret_is_not_read_to_its_end() {
         let error = run("while :; do echo s3cret; done", COMMAND_LIMIT).unwrap_err();
-        assert!(error.contains("wrote more than 65536 bytes"), "{error}");
+        assert!(
+            error.to_string().contains("wrote more than 65536 bytes"),
+            "{error}"
+        );
         let error = from_file(Path::new("/dev/zero")).unwrap_err();
-        assert!(error.contains("larger than 65536 bytes"), "{error}");
+        assert!(
+            error.to_string().contains("larger than 65536 bytes"),
+            "{error}"
+        );
     }
 
     #[test]
     fn a_command_that_does_not_end_is_stopped() {
         for script in ["exec sleep 600", "exec sleep 600 >&-"] {
             let error = run(script, Duration::from_millis(50)).unwrap_err();
-            assert!(error.contains("did not exit within 50ms"), "{error}");
+            assert!(
+                error.to_string().contains("did not exit within 50ms"),
+                "{error}"
+            );
         }
     }
 
@@ -321,7 +350,7 @@ mod tests {
         let file = folder.path().join("child");
         let script = format!("sleep 600 & echo $! > {}; wait", file.display());
         let error = run(&script, Duration::from_millis(500)).unwrap_err();
-        assert!(error.contains("did not exit within"), "{error}");
+        assert!(error.to_string().contains("did not exit within"), "{error}");
         let child: i32 = std::fs::read_to_string(file)
             .unwrap()
             .trim()
@@ -343,7 +372,12 @@ mod tests {
     #[test]
     fn a_file_gives_its_content_without_the_newline() {
         let file = tempfile::NamedTempFile::new().unwrap();
-        assert!(from_file(file.path()).unwrap_err().contains("is empty"));
+        assert!(
+            from_file(file.path())
+                .unwrap_err()
+                .to_string()
+                .contains("is empty")
+        );
         std::fs::write(file.path(), "s3cret\n").unwrap();
         assert_eq!(from_file(file.path()).unwrap(), "s3cret");
     }

@@ -7,6 +7,7 @@ use mz_sink_core::evolution::{OnSchemaChange, SchemaPolicy};
 use mz_sink_core::recovery::{Holds, Resync, Settings};
 use mz_sink_core::session::{KeyCheck, OnHistoryLoss, OnKeyViolation, OnViewError};
 use mz_sink_core::types::Envelope;
+use mz_sink_message::{Message, setting};
 use schemars::JsonSchema;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
@@ -130,7 +131,8 @@ fn hold_limit<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Durat
     let limit = duration(deserializer)?;
     if !(Duration::from_secs(1)..=Duration::from_secs(24 * 60 * 60)).contains(&limit) {
         return Err(D::Error::custom(
-            "must be between 1s and 24h; to run without holds, remove it and set source.allow_short_retention",
+            "must be between 1s and 24h; to run without holds, remove it and set \
+             source.allow_short_retention",
         ));
     }
     Ok(Some(limit))
@@ -170,20 +172,25 @@ impl Source {
     }
 
     /// Returns the field and the problem if `query` cannot be used as it is written.
-    pub(crate) fn check_query(&self) -> Result<(), (String, String)> {
-        let wrong = |field: &str, message: &str| Err((format!("source.{field}"), message.into()));
+    pub(crate) fn check_query(&self) -> Result<(), (String, Message)> {
+        let wrong = |field: &str, message: Message| Err((format!("source.{field}"), message));
         let Some(sql) = &self.query else {
             return Ok(());
         };
         if self.object.is_some() || !self.views.is_empty() {
-            let message = "conflicts with source.object and source.views; keep one of them";
+            let message = Message::new("conflicts with source.object and source.views")
+                .advise("keep one of them");
             return wrong("query", message);
         }
         if let Err(CatalogError::BadQuery(message)) = ObjectRef::query(sql).parse() {
-            return wrong("query", &message);
+            return wrong("query", message);
         }
         if self.name.as_deref().is_none_or(str::is_empty) {
-            return wrong("query", "has no name for the sink to use; set source.name");
+            return wrong(
+                "query",
+                Message::new("has no name for the sink to use")
+                    .advise_with("set {}", [setting("source.name")]),
+            );
         }
         Ok(())
     }

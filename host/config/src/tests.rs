@@ -139,7 +139,7 @@ fn every_limit_is_documented_with_its_default() {
 #[test]
 fn limits_that_are_hardly_meant_are_told_by_name() {
     const MACHINE: u64 = 8 << 30;
-    assert_eq!(Limits::default().warnings(MACHINE), [""; 0]);
+    assert_eq!(Limits::default().warnings(MACHINE), []);
     for (text, says) in [
         ("memory = '8GiB'", "exceed this machine's 8192 MiB"),
         (
@@ -154,7 +154,7 @@ fn limits_that_are_hardly_meant_are_told_by_name() {
         let config = parse(&format!("{LEAST}limits.{text}")).unwrap();
         let warnings = config.limits.warnings(MACHINE);
         assert!(
-            warnings.len() == 1 && warnings[0].contains(says),
+            warnings.len() == 1 && warnings[0].to_string().contains(says),
             "{warnings:?}"
         );
     }

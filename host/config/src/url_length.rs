@@ -1,5 +1,6 @@
 //! Limits the length of a URL before it is parsed, which can take far more memory than its text.
 
+use mz_sink_message::Message;
 use serde_json::Value;
 use url::Url;
 
@@ -10,11 +11,24 @@ const MAX_BYTES: usize = 64 << 10;
 #[derive(Debug, thiserror::Error)]
 pub enum UrlError {
     /// The text has this many bytes, which is more than 64 KiB.
-    #[error("has {0} bytes, and the limit for a URL is {MAX_BYTES}; shorten it")]
+    #[error("{}", self.message())]
     TooLong(usize),
     /// The text cannot be parsed.
     #[error("is not valid: {0}")]
     Syntax(#[from] url::ParseError),
+}
+
+impl UrlError {
+    /// Returns the problem and its remedy.
+    pub fn message(&self) -> Message {
+        match self {
+            Self::TooLong(value) => Message::new(format!(
+                "has {value} bytes, and the limit for a URL is {MAX_BYTES}"
+            ))
+            .advise("shorten it"),
+            other => Message::new(other),
+        }
+    }
 }
 
 /// Parses a URL from a setting, a secret or a component.
@@ -34,10 +48,10 @@ pub(crate) fn check(text: &str) -> Result<(), UrlError> {
 }
 
 /// Checks each setting below `field` whose name ends in `url` or `endpoint`. The error names that setting.
-pub(crate) fn check_settings(field: &str, value: &Value) -> Result<(), (String, String)> {
+pub(crate) fn check_settings(field: &str, value: &Value) -> Result<(), (String, Message)> {
     match value {
         Value::String(text) if field.ends_with("url") || field.ends_with("endpoint") => {
-            check(text).map_err(|error| (field.into(), error.to_string()))
+            check(text).map_err(|error| (field.into(), error.message()))
         }
         Value::Array(values) => (values.iter().enumerate())
             .try_for_each(|(index, value)| check_settings(&format!("{field}[{index}]"), value)),

@@ -2,6 +2,8 @@
 
 use std::path::Path;
 
+use mz_sink_message::Message;
+
 use crate::ConfigError;
 
 /// Checks that compare settings are reported for only one of them: that one, and the others.
@@ -21,20 +23,26 @@ pub struct Violation {
     /// Whether it is required and absent.
     pub is_missing: bool,
     /// What is wrong and what to do.
-    pub message: String,
-    /// The message after the path of the setting, or of the table that has an unknown setting.
-    pub text: String,
+    pub message: Message,
+    /// The path to show before the message: that of the setting, or of the table that has an
+    /// unknown setting.
+    pub subject: String,
 }
 
 impl Violation {
     /// A setting that has a value it cannot have.
-    pub fn invalid(field: &str, message: &str) -> Self {
+    pub fn invalid(field: &str, message: impl Into<Message>) -> Self {
         Self {
             field: field.into(),
             is_missing: false,
             message: message.into(),
-            text: format!("{field}: {message}"),
+            subject: field.into(),
         }
+    }
+
+    /// Returns the message after its subject.
+    pub fn to_message(&self) -> Message {
+        self.message.clone().after(": ").after(&self.subject)
     }
 
     /// A required setting that is absent.
@@ -43,7 +51,7 @@ impl Violation {
         let message = format!("is missing{}", description.unwrap_or_default());
         Self {
             is_missing: true,
-            ..Self::invalid(field, &message)
+            ..Self::invalid(field, message)
         }
     }
 
@@ -60,30 +68,20 @@ impl ConfigError {
     pub fn of_sink(file: &Path, violations: &[Violation]) -> Self {
         Self::Sink {
             file: file.to_owned(),
-            wrong: violations
-                .iter()
-                .map(|violation| violation.text.clone())
-                .collect(),
+            wrong: violations.to_vec(),
         }
     }
 
-    /// Decodes an error about one setting. These variants are released with only a string for it.
+    /// Returns the setting that the error is about, with its problem.
     pub fn violation(&self) -> Option<Violation> {
-        let (field, message, text) = match self {
-            Self::Field { field, message, .. } => {
-                let text = format!("{field}: {message}");
-                (field.as_str(), message.as_str(), text)
-            }
-            Self::Refused { message, .. } => {
-                let (field, rest) = message.split_once(' ')?;
-                (field.trim_end_matches(':'), rest, message.clone())
-            }
+        let (field, message) = match self {
+            Self::Field { field, message, .. } => (field.clone(), message.clone()),
+            Self::Refused { message, .. } => message.clone().split_first_word()?,
             _ => return None,
         };
         Some(Violation {
-            is_missing: message.starts_with("is missing"),
-            text,
-            ..Violation::invalid(field, message)
+            is_missing: message.to_string().starts_with("is missing"),
+            ..Violation::invalid(field.trim_end_matches(':'), message)
         })
     }
 }

@@ -7,8 +7,7 @@ use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use mz_sink_core::server_error::{ErrorKind, ServerError};
-use mz_sink_message::foreign;
+use mz_sink_core::server_error::ServerError;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::sync::{RwLock, RwLockWriteGuard};
 use tokio::task::JoinHandle;
@@ -156,11 +155,10 @@ pub async fn connect(options: &ConnectOptions) -> Result<Connected, ServerError>
         }
         let mut error = error.explain(&options, &server.to_string());
         if let Some(earlier) = failure.filter(|earlier| earlier.message != error.message) {
-            let earlier = match earlier.kind {
-                ErrorKind::Server => foreign(&earlier.message).into_owned(),
-                _ => earlier.message,
-            };
-            error.message = format!("{}; {earlier}", error.message);
+            error.message = format!("{}; {}", error.message, earlier.message);
+            if error.remedy.is_empty() {
+                error.remedy = earlier.remedy;
+            }
         }
         failure = Some(error);
     }

@@ -5,7 +5,7 @@ use std::error::Error as StdError;
 use std::io;
 
 use mz_sink_core::server_error::{ErrorKind, ServerError};
-use mz_sink_message::quotation;
+use mz_sink_message::{Part, fill, setting, text};
 use tokio_postgres::Error;
 
 use crate::options::{ConnectOptions, Names};
@@ -65,7 +65,7 @@ pub fn connection(message: String) -> ServerError {
         code: None,
         message,
         detail: None,
-        hint: None,
+        remedy: Vec::new(),
     }
 }
 
@@ -89,74 +89,62 @@ impl ConnectError {
     /// Adds what to do about it.
     pub(crate) fn explain(&self, options: &ConnectOptions, target: &str) -> ServerError {
         let Names { url, password } = options.names();
-        let cannot = |what: &str, remedy: &str| format!("cannot {what} {target}: {self}; {remedy}");
+        let about_url = |remedy| fill(remedy, [name_part(url)]);
+        let cannot = |what: &str| format!("cannot {what} {target}: {self}");
         let no_password = || {
-            let text = format!(
-                "{target} requires a password, but none is set; set {password}, or put \
-                 user:password@ in {url}"
-            );
-            refused(INVALID_PASSWORD, text)
+            let problem = format!("{target} requires a password, but none is set");
+            refused(INVALID_PASSWORD, problem).with_remedy(fill(
+                "set {}, or put user:password@ in {}",
+                [name_part(password), name_part(url)],
+            ))
         };
-        let not_authenticated =
-            |remedy: &str| refused(NO_AGREEMENT, cannot("authenticate to", remedy));
+        let not_authenticated = || refused(NO_AGREEMENT, cannot("authenticate to"));
         let no_method = || {
-            not_authenticated(&format!(
+            not_authenticated().with_remedy(about_url(
                 "the server must accept a password (clear text, MD5 or SCRAM-SHA-256) and support \
-                 the channel_binding in {url}"
+                 the channel_binding in {}",
             ))
         };
+        let wrong_server = || about_url("check that {} points to the right server");
         let closed = || {
-            connection(format!(
-                "cannot connect to {target}: the server closed the connection; check that {url} \
-                 points to the right server"
-            ))
+            let problem = format!("cannot connect to {target}: the server closed the connection");
+            connection(problem).with_remedy(wrong_server())
         };
         let unreachable = || {
-            connection(cannot(
-                "connect to",
-                &format!("check {url} and that the server is up"),
-            ))
+            connection(cannot("connect to"))
+                .with_remedy(about_url("check {} and that the server is up"))
         };
         match self {
-            Self::Hosts(_) => refused(NO_AGREEMENT, cannot("connect to", &format!("check {url}"))),
+            Self::Hosts(_) => {
+                refused(NO_AGREEMENT, cannot("connect to")).with_remedy(about_url("check {}"))
+            }
             Self::Io(error) => match error.get_ref().and_then(|inner| inner.downcast_ref()) {
                 Some(tls) => tls_error(target, url, tls),
                 None if error.kind() == io::ErrorKind::UnexpectedEof => closed(),
                 None => unreachable(),
             },
-            Self::Timeout => connection(format!(
-                "cannot connect to {target}: no response within {:?}; check {url}, the network, \
-                 and that the server is up",
-                options.connect_timeout()
-            )),
-            Self::NoTls => refused(
-                NO_AGREEMENT,
-                format!(
-                    "{target} does not offer TLS, which sslmode in {url} requires; connect \
-                     to a server that does, or set sslmode=disable on a trusted network"
-                ),
-            ),
-            Self::WeakDirectTls => refused(
-                NO_AGREEMENT,
-                cannot(
-                    "connect to",
-                    &format!("check sslmode and sslnegotiation in {url}"),
-                ),
-            ),
+            Self::Timeout => {
+                let timeout = options.connect_timeout();
+                connection(format!("{} within {timeout:?}", cannot("connect to")))
+                    .with_remedy(about_url("check {}, the network, and that the server is up"))
+            }
+            Self::NoTls => {
+                let problem = format!("{target} does not offer TLS, which sslmode in {url} requires");
+                refused(NO_AGREEMENT, problem).with_remedy(vec![text(
+                    "connect to a server that does, or set sslmode=disable on a trusted network",
+                )])
+            }
+            Self::WeakDirectTls => refused(NO_AGREEMENT, cannot("connect to"))
+                .with_remedy(about_url("check sslmode and sslnegotiation in {}")),
             Self::NoPassword => no_password(),
             Self::Scram(ScramError::Mechanism | ScramError::NoChannelBinding) => no_method(),
-            Self::Scram(ScramError::TooManyIterations(_)) => not_authenticated(
+            Self::Scram(ScramError::TooManyIterations(_)) => not_authenticated().with_remedy(vec![text(
                 "lower scram_iterations on the server, and then set the role's password again",
-            ),
+            )]),
             Self::Scram(ScramError::System) => unreachable(),
-            Self::Scram(_) => {
-                not_authenticated(&format!("check that {url} points to the right server"))
-            }
-            Self::WrongKind(_) => connection(cannot(
-                "use",
-                &format!(
-                    "check the hosts and target_session_attrs in {url}, or wait for the failover to finish"
-                ),
+            Self::Scram(_) => not_authenticated().with_remedy(wrong_server()),
+            Self::WrongKind(_) => connection(cannot("use")).with_remedy(about_url(
+                "check the hosts and target_session_attrs in {}, or wait for the failover to finish",
             )),
             Self::Library(error) => match (server(error), inside(error)) {
                 (Some(reported), _) => with_advice(reported, options, target),
@@ -171,24 +159,32 @@ impl ConnectError {
     }
 }
 
+/// Returns the part for one of [`Names`]. A setting has a dotted name, unlike a flag or a variable.
+pub(crate) fn name_part(name: &str) -> Part {
+    if name.contains('.') {
+        setting(name)
+    } else {
+        text(name)
+    }
+}
+
 fn with_advice(mut reported: ServerError, options: &ConnectOptions, target: &str) -> ServerError {
-    let url = &options.names().url;
-    let advice = match reported.code.as_deref() {
+    let url = name_part(&options.names().url);
+    reported.message += &format!(" (at {target})");
+    match reported.code.as_deref() {
         Some(code) if code.starts_with(AUTHORIZATION) => {
             let sent = String::from_utf8_lossy(options.config().get_password().unwrap_or_default());
-            let mut advice = format!("check the user in {url} and its password");
+            let mut remedy = fill("check the user in {} and its password", [url]);
             if sent.trim() != sent {
-                advice += "; the password begins or ends with whitespace";
+                remedy.push(text("; the password begins or ends with whitespace"));
             }
-            Some(advice)
+            reported.with_remedy(remedy)
         }
-        Some(UNKNOWN_DATABASE) => Some(format!("create it, or correct the database in {url}")),
-        _ => None,
-    };
-    reported.message += &format!(" (at {target})");
-    let hints = reported.hint.take().into_iter().chain(advice);
-    reported.hint = hints.reduce(|of_server, own| format!("{of_server}; {own}"));
-    reported
+        Some(UNKNOWN_DATABASE) => {
+            reported.with_remedy(fill("create it, or correct the database in {}", [url]))
+        }
+        _ => reported,
+    }
 }
 
 /// An error of a session that was ready.
@@ -202,38 +198,37 @@ pub(crate) fn lost(target: &str, cause: &str) -> ServerError {
 
 fn tls_error(target: &str, url: &str, error: &rustls::Error) -> ServerError {
     if let Some(violation) = Violation::inside(error) {
-        let remedy = violation.remedy();
-        return refused(
-            NO_AGREEMENT,
-            format!("cannot trust {target}: {violation}; {remedy}"),
-        );
+        return refused(NO_AGREEMENT, format!("cannot trust {target}: {violation}"))
+            .with_remedy(vec![text(violation.remedy())]);
     }
-    let text = tls_text(target, url, error);
-    if stays(error) {
-        refused(NO_AGREEMENT, text)
+    let problem = format!("cannot trust {target}: {error}");
+    let untrusted = if stays(error) {
+        refused(NO_AGREEMENT, problem)
     } else {
-        connection(text)
-    }
+        connection(problem)
+    };
+    untrusted.with_remedy(tls_remedy(name_part(url), error))
 }
 
-fn tls_text(target: &str, url: &str, error: &rustls::Error) -> String {
+fn tls_remedy(url: Part, error: &rustls::Error) -> Vec<Part> {
     use rustls::CertificateError as C;
-    let remedy = match error {
+    match error {
         rustls::Error::InvalidCertificate(C::UnknownIssuer | C::BadSignature) => {
-            format!("set sslrootcert in {url} to its CA certificate")
+            fill("set sslrootcert in {} to its CA certificate", [url])
         }
         rustls::Error::InvalidCertificate(
             C::NotValidForName | C::NotValidForNameContext { .. },
-        ) => "use a host name that the certificate is valid for, or sslmode=verify-ca with a \
-             private CA in sslrootcert"
-            .to_owned(),
-        rustls::Error::AlertReceived(rustls::AlertDescription::HandshakeFailure) => format!(
-            "check sslmode and sslcert in {url}; only RSA, P-256, P-384, Ed25519 and, with TLS 1.3, \
-             RSA-PSS server keys can be verified"
+        ) => vec![text(
+            "use a host name that the certificate is valid for, or sslmode=verify-ca with a \
+             private CA in sslrootcert",
+        )],
+        rustls::Error::AlertReceived(rustls::AlertDescription::HandshakeFailure) => fill(
+            "check sslmode and sslcert in {}; only RSA, P-256, P-384, Ed25519 and, with TLS 1.3, \
+             RSA-PSS server keys can be verified",
+            [url],
         ),
-        _ => format!("check the server's TLS set-up and sslmode in {url}"),
-    };
-    format!("cannot trust {target}: {error}; {remedy}")
+        _ => fill("check the server's TLS set-up and sslmode in {}", [url]),
+    }
 }
 
 /// Whether a retry would fail in the same way: the certificate is refused, or the two sides have no
@@ -249,12 +244,14 @@ fn stays(error: &rustls::Error) -> bool {
 /// The error that the server sent, if it sent one.
 fn server(error: &Error) -> Option<ServerError> {
     let error = error.as_db_error()?;
+    let hint = error.hint().map(|hint| format!("hint: {hint}"));
+    let details = error.detail().map(String::from).into_iter().chain(hint);
     Some(ServerError {
         kind: ErrorKind::Server,
         code: Some(error.code().code().into()),
         message: error.message().into(),
-        detail: error.detail().map(Into::into),
-        hint: error.hint().map(quotation),
+        detail: details.reduce(|detail, hint| format!("{detail}; {hint}")),
+        remedy: Vec::new(),
     })
 }
 

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use mz_sink_message::Message;
 use rustls::ClientConfig;
 use tokio_postgres::Config;
 use tokio_postgres::config::{SslMode, TargetSessionAttrs};
@@ -22,7 +23,7 @@ const KEEPALIVE_RETRIES: u32 = 9;
 
 /// Gives the URL and the password. It is called for every connection, so that a password can be
 /// replaced while a sink runs. It may block. An error says what to do.
-pub type ConnectSource = Arc<dyn Fn() -> Result<ConnectOptions, String> + Send + Sync>;
+pub type ConnectSource = Arc<dyn Fn() -> Result<ConnectOptions, Message> + Send + Sync>;
 
 /// What the settings of a connection are called, for messages.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,5 +1,7 @@
 //! Errors about a URL and the files that it names.
 
+use mz_sink_message::Message;
+
 /// Why a URL cannot be used.
 #[derive(Debug, thiserror::Error)]
 #[error("{url}: {problem}")]
@@ -10,9 +12,9 @@ pub struct OptionsError {
 }
 
 impl OptionsError {
-    /// The cause, for the error type of `mz-sink-source`.
-    pub fn into_problem(self) -> Problem {
-        self.problem
+    /// Returns the problem and its remedy.
+    pub fn message(&self) -> Message {
+        self.problem.message().after(format!("{}: ", self.url))
     }
 }
 
@@ -20,11 +22,7 @@ impl OptionsError {
 #[derive(Debug, thiserror::Error)]
 pub enum Problem {
     /// Not a valid PostgreSQL URL.
-    #[error(
-        "is not a valid PostgreSQL URL; write it as postgres://user@host:port/database, and encode \
-         / ? # @ and other special characters in a password or a name as %XX, or set {password} \
-         instead"
-    )]
+    #[error("{}", self.message())]
     Url {
         /// Where a password can be set.
         password: String,
@@ -40,7 +38,7 @@ pub enum Problem {
         name: Option<String>,
     },
     /// A libpq parameter that cannot be ignored safely.
-    #[error("the libpq option {name} is not supported; {advice}")]
+    #[error("{}", self.message())]
     Unsupported {
         /// Its name.
         name: String,
@@ -54,9 +52,7 @@ pub enum Problem {
     #[error("sslmode must be disable, allow, prefer, require, verify-ca or verify-full")]
     SslMode,
     /// A check of the authority alone, with authorities that sign for everybody.
-    #[error(
-        "sslmode={0} needs sslrootcert to name a PEM file: the system's authorities sign certificates for any host; use sslmode=verify-full to check the host too"
-    )]
+    #[error("{}", self.message())]
     AnyHost(&'static str),
     /// `sslrootcert` is not usable.
     #[error(
@@ -69,17 +65,47 @@ pub enum Problem {
         reason: String,
     },
     /// `sslcert` or `sslkey` is not usable.
-    #[error("{0}; check sslcert and sslkey")]
+    #[error("{}", self.message())]
     ClientCertificate(FileError),
     /// A check against the system's authorities, and there are none.
-    #[error(
-        "this system has no trusted CA certificates to verify the server with; install them \
-         (ca-certificates) or name a PEM file with sslrootcert"
-    )]
+    #[error("{}", self.message())]
     NoSystemRoots,
     /// The TLS setup failed.
-    #[error("TLS cannot be set up: {0}; check sslmode and sslrootcert")]
+    #[error("{}", self.message())]
     Tls(String),
+}
+
+impl Problem {
+    /// Returns the problem and its remedy.
+    pub fn message(&self) -> Message {
+        match self {
+            Self::Url { password } => {
+                Message::new("is not a valid PostgreSQL URL").advise(format!(
+                    "write it as postgres://user@host:port/database, and encode / ? # @ and \
+                     other special characters in a password or a name as %XX, or set {password} \
+                     instead"
+                ))
+            }
+            Self::Unsupported { name, advice } => {
+                Message::new(format!("the libpq option {name} is not supported")).advise(advice)
+            }
+            Self::AnyHost(value) => Message::new(format!(
+                "sslmode={value} needs sslrootcert to name a PEM file: the system's \
+                     authorities sign certificates for any host"
+            ))
+            .advise("use sslmode=verify-full to check the host too"),
+            Self::ClientCertificate(value) => {
+                Message::new(value).advise("check sslcert and sslkey")
+            }
+            Self::NoSystemRoots => {
+                Message::new("this system has no trusted CA certificates to verify the server with")
+                    .advise("install them (ca-certificates) or name a PEM file with sslrootcert")
+            }
+            Self::Tls(value) => Message::new(format!("TLS cannot be set up: {value}"))
+                .advise("check sslmode and sslrootcert"),
+            other => Message::new(other),
+        }
+    }
 }
 
 /// A certificate or key file that cannot be used. Never quotes the file's content.

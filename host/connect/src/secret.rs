@@ -4,6 +4,8 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
+use mz_sink_message::Message;
+
 /// The longest secret, in bytes. More could fill the memory, and is probably a wrong file.
 pub const LONGEST: u64 = 64 << 10;
 
@@ -21,18 +23,23 @@ pub(crate) const MAX_FILE: u64 = 16 << 20;
 ///
 /// # Errors
 /// A text that says what to do; it never holds the content.
-pub fn from_file(path: &Path) -> Result<String, String> {
+pub fn from_file(path: &Path) -> Result<String, Message> {
     let shown = path.display();
     let text = File::open(path)
         .and_then(read)
         .map_err(|error| match error.kind() {
-            io::ErrorKind::InvalidData => format!("{shown} is not UTF-8; save it as UTF-8"),
-            _ => format!("cannot read {shown}: {error}; check the path and its permissions"),
+            io::ErrorKind::InvalidData => {
+                Message::new(format!("{shown} is not UTF-8")).advise("save it as UTF-8")
+            }
+            _ => Message::new(format!("cannot read {shown}: {error}"))
+                .advise("check the path and its permissions"),
         })?
         .ok_or_else(|| {
-            format!("{shown} is larger than {LONGEST} bytes; use a file that holds only the secret")
+            Message::new(format!("{shown} is larger than {LONGEST} bytes"))
+                .advise("use a file that holds only the secret")
         })?;
-    trimmed(text).ok_or_else(|| format!("{shown} is empty; write the secret into it"))
+    trimmed(text)
+        .ok_or_else(|| Message::new(format!("{shown} is empty")).advise("write the secret into it"))
 }
 
 /// Removes a byte order mark and final newlines; `None` if nothing is left.

@@ -5,6 +5,8 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
+use mz_sink_message::Message;
+
 use crate::checkpoint::Checkpoint;
 use crate::chunk::Chunk;
 use crate::types::{Frontier, Timestamp};
@@ -62,7 +64,16 @@ pub enum PullError {
     /// A rejected row could not be stored as a dead letter. The write must stop, or the row would
     /// be lost.
     #[error("{0}")]
-    NotKept(String),
+    NotKept(Message),
+}
+
+impl From<PullError> for Message {
+    fn from(error: PullError) -> Self {
+        match error {
+            PullError::NotKept(message) => message,
+            other => Self::new(other),
+        }
+    }
 }
 
 /// A [`BatchRows`] call that may have to wait for rows. See [`BatchRows::poll_ready`].
@@ -166,8 +177,8 @@ pub struct Piece {
 pub struct Failure {
     /// A stable, machine-readable error code, such as `rate-limited`.
     pub code: String,
-    /// A human-readable message, already truncated and free of control characters.
-    pub message: String,
+    /// The problem and its remedy, already truncated and free of control characters.
+    pub message: Message,
     /// How long the target asked us to wait, in milliseconds.
     pub retry_after_ms: Option<u32>,
 }
@@ -198,7 +209,6 @@ pub enum SinkError {
     /// The guest exceeded a limit that the operator set. The instance is discarded, as after a
     /// trap.
     Limit(Failure),
-    /// The host's checkpoint store is unusable, and nothing was committed. The message includes the
-    /// remedy.
-    Store(String),
+    /// The host's checkpoint store is unusable, and nothing was committed.
+    Store(Message),
 }

@@ -14,6 +14,8 @@ mod parse;
 #[cfg(test)]
 mod tests;
 
+use mz_sink_message::Message;
+
 use crate::catalog::{CatalogError, Object, column_type};
 use crate::typed::{Type, widens};
 use crate::types::{Column, ColumnType, View};
@@ -161,15 +163,16 @@ impl Declaration {
     }
 
     /// Returns a warning that names the columns of [`Self::unproved_not_null`], if there are any.
-    pub fn null_warning(&self, view: &View) -> Option<String> {
+    pub fn null_warning(&self, view: &View) -> Option<Message> {
         let columns = self.unproved_not_null(view).into_iter();
         let names: Vec<_> = columns.map(|at| view.columns[at].name.as_str()).collect();
         (!names.is_empty()).then(|| {
-            format!(
-                "the sink declares {} not null, but the view allows NULL, and such a row becomes a \
-                 dead letter; filter those rows out in the view, or accept NULL in the sink",
+            Message::new(format!(
+                "the sink declares {} not null, but the view allows NULL, and such a row \
+                         becomes a dead letter",
                 mz_sink_message::names::quoted(names)
-            )
+            ))
+            .advise("filter those rows out in the view, or accept NULL in the sink")
         })
     }
 }

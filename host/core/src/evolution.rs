@@ -9,6 +9,7 @@ mod tests;
 
 use std::sync::Arc;
 
+use mz_sink_message::{Message, assign, fill, setting, short_command, text};
 use serde::Deserialize;
 
 pub use crate::checkpoint::{digest::address, settings::StoredSettings};
@@ -112,16 +113,18 @@ impl SchemaPolicy {
 
     /// Returns a warning that names the columns that are delivered as text although the operator
     /// may expect typed values.
-    pub fn text_form_warning(&self, object: &Object) -> Option<String> {
+    pub fn text_form_warning(&self, object: &Object) -> Option<Message> {
         let remedy = match self.value_form {
             ValueForm::Text | ValueForm::Typed => return None,
-            ValueForm::TextByDefault => format!(
-                "for JSON arrays and objects, RFC 3339 and base64, set {SETTING} = true or pass \
-                 --typed-values (an existing sink then needs `resnapshot`); set it to false to keep text"
+            ValueForm::TextByDefault => fill(
+                "for JSON arrays and objects, RFC 3339 and base64, set {} or pass --typed-values \
+                 (an existing sink then needs {}); set it to false to keep text",
+                [assign(SETTING, "true"), short_command("resnapshot")],
             ),
-            ValueForm::Unsupported => {
-                format!("{SETTING} has no effect until the component declares {KEYWORD}")
-            }
+            ValueForm::Unsupported => fill(
+                "{} has no effect until the component declares {}",
+                [setting(SETTING), text(KEYWORD)],
+            ),
         };
         let affected = object.columns.iter().filter(|(column, sql)| {
             let kind = if sql.ends_with("[]") { "array" } else { sql };
@@ -131,10 +134,9 @@ impl SchemaPolicy {
         });
         let names: Vec<_> = affected.map(|(column, _)| column.name.as_str()).collect();
         (!names.is_empty()).then(|| {
-            format!(
-                "the sink gets {} in Materialize's text form; {remedy}",
-                mz_sink_message::names::quoted(names)
-            )
+            let names = mz_sink_message::names::quoted(names);
+            Message::new(format!("the sink gets {names} in Materialize's text form"))
+                .advise_parts(remedy)
         })
     }
 

@@ -37,6 +37,8 @@ pub use manifest::{KeySet, Load, Manifest, Overtaken, Run, Table};
 pub use page::{Corrupt, PageReader, PageWriter, RunBuilder};
 pub use rows::{KeyRespeller, Layout, RowCodec};
 
+use mz_sink_message::Message;
+
 use crate::checkpoint::Checkpoint;
 pub use crate::checkpoint::annotations::Gap;
 use crate::duplicates::DuplicateKeys;
@@ -114,7 +116,7 @@ pub enum Status {
     /// The ledger is older or newer than the checkpoint, or belongs to a different checkpoint.
     Mismatched,
     /// The ledger's store cannot be used. Carries the reason.
-    Unavailable(String),
+    Unavailable(Message),
 }
 
 /// An event about the ledger that the driver reports to the session.
@@ -151,9 +153,9 @@ pub enum Report {
     /// [denies that](has_put_all_keys). Another attempt continues after the settled rows.
     PutRefused,
     /// The write was not attempted, for the given reason, and the session must open the sink again.
-    Restart(String),
+    Restart(Message),
     /// The write was not attempted, for the given reason, and the session must end.
-    Failed(String),
+    Failed(Message),
     /// Like `Failed`, where the cause is that the rows that differ from the ledger could not be
     /// spilled to disk.
     SpillFailed(String),

@@ -1,7 +1,7 @@
 //! Raw errors from a server or from the connection to it, before they are classified.
 
 use mz_sink_message::excerpt::{MAX_ERROR, excerpt};
-use mz_sink_message::{Message, foreign};
+use mz_sink_message::{Message, Part};
 
 /// Where an error came from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -15,7 +15,7 @@ pub enum ErrorKind {
 
 /// An unclassified error from a server or its connection. Never contains credentials.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{}", excerpt(&(self.report() + &part("; hint: ", .hint)), MAX_ERROR))]
+#[error("{}", self.to_message(""))]
 pub struct ServerError {
     /// Whether the server or the connection reported the error.
     pub kind: ErrorKind,
@@ -23,45 +23,30 @@ pub struct ServerError {
     pub code: Option<String>,
     /// The primary message.
     pub message: String,
-    /// The server's optional detail message.
+    /// The server's optional detail message, followed by its hint.
     pub detail: Option<String>,
-    /// Advice for the operator. A server's own hint is in quotation marks.
-    pub hint: Option<String>,
+    /// The host's advice for the operator, which may be empty. It never has the server's words.
+    pub remedy: Vec<Part>,
 }
 
 impl ServerError {
-    /// Returns the message followed by the detail. Text from the server is marked as a quotation.
-    fn report(&self) -> String {
-        let report = self.message.clone() + &part("; ", &self.detail);
-        match self.kind {
-            ErrorKind::Server => foreign(&report).into_owned(),
-            ErrorKind::Connection => report,
-        }
+    /// Sets the host's advice.
+    #[must_use]
+    pub fn with_remedy(self, remedy: Vec<Part>) -> Self {
+        Self { remedy, ..self }
     }
 
-    /// Converts the error to a [`Message`] that starts with `prefix` and has the host's advice as
-    /// its remedy.
-    #[allow(
-        clippy::disallowed_methods,
-        reason = "`ServerError` is a released type"
-    )]
+    /// Converts the error to a [`Message`] that starts with `prefix`.
     pub fn to_message(&self, prefix: &str) -> Message {
-        let message = match self.kind {
-            ErrorKind::Server => {
-                let hint = part("; hint: ", &self.hint);
-                Message::parse(&excerpt(&hint, MAX_ERROR))
-                    .after(self.report())
-                    .after(prefix)
-            }
-            ErrorKind::Connection => Message::parse(&format!("{prefix}{self}")),
+        let report = match &self.detail {
+            Some(detail) => format!("{}; {detail}", self.message),
+            None => self.message.clone(),
         };
-        message.bounded(MAX_ERROR + prefix.len())
+        Message::new(excerpt(&report, MAX_ERROR))
+            .after(prefix)
+            .advise_parts(self.remedy.clone())
+            .bounded(MAX_ERROR + prefix.len())
     }
-}
-
-fn part(lead: &str, text: &Option<String>) -> String {
-    text.as_ref()
-        .map_or_else(String::new, |text| format!("{lead}{text}"))
 }
 
 #[cfg(test)]
@@ -78,8 +63,8 @@ mod tests {
             kind: ErrorKind::Server,
             code: None,
             message: long.clone(),
-            detail: Some(long.clone()),
-            hint: Some(long),
+            detail: Some(long),
+            remedy: mz_sink_message::fill("check the URL", []),
         };
         assert!(error.to_string().len() <= MAX_ERROR);
     }
@@ -91,7 +76,7 @@ mod tests {
             code: Some("MZ011".into()),
             message: "session denied".into(),
             detail: Some("Access denied for address 192.0.2.1".into()),
-            hint: None,
+            remedy: Vec::new(),
         };
         let class = classify(Phase::SetUp, error.code.as_deref(), &error.message);
         let message = crate::session::SessionError::Server { class, error }.message();

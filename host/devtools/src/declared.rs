@@ -2,6 +2,7 @@
 
 use mz_sink_config::Config;
 use mz_sink_kit::DeclaredTable;
+use mz_sink_message::Message;
 use mz_sink_runtime::{Failure, declared_columns};
 use mz_sink_sandbox::Inspection;
 
@@ -22,17 +23,19 @@ pub(crate) fn tables(
     // `VIEW.COLUMN` overrides `COLUMN`.
     samples.sort_by_key(|(name, _)| name.len());
     for (name, values) in samples {
-        let wrong = |problem: String| config.wrong(&format!("test.samples.{name}"), problem);
+        let wrong = |problem: Message| config.wrong(&format!("test.samples.{name}"), problem);
         let mut is_used = false;
         for table in &mut tables {
             let column = name
                 .strip_prefix(&format!("{}.", table.name))
                 .unwrap_or(&name);
-            is_used |= table.set_samples(column, &values).map_err(wrong)?;
+            is_used |= table
+                .set_samples(column, &values)
+                .map_err(|problem| wrong(problem.into()))?;
         }
         if !is_used {
-            let problem =
-                "the sink declares no such column; correct the name, or declare the column";
+            let problem = Message::new("the sink declares no such column")
+                .advise("correct the name, or declare the column");
             return Err(wrong(problem.into()).into());
         }
     }

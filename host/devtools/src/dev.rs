@@ -13,7 +13,6 @@ use mz_sink_core::batch::SinkError;
 use mz_sink_core::session::SessionError;
 use mz_sink_core::types::{Envelope, Guarantee, View};
 use mz_sink_driver::{Progress, ReadBack as _, Sink as _};
-use mz_sink_message::Message;
 use mz_sink_runtime::deployment::load_component;
 use mz_sink_runtime::escape::one_line;
 use mz_sink_runtime::escape::without_tokens;
@@ -71,9 +70,11 @@ impl DevSession {
             ..simulators::materialize::Options::default()
         };
         let materialize = simulators::materialize::Server::start(options).await;
-        let materialize = materialize.map_err(|error| Failure::failed("emulator", error))?;
+        let materialize =
+            materialize.map_err(|error| Failure::failed("emulator", error.to_string()))?;
         let run = format!("dev{:06x}", random_seed() & 0xff_ffff);
-        let folder = tempfile::tempdir().map_err(|error| Failure::failed("emulator", error))?;
+        let folder =
+            tempfile::tempdir().map_err(|error| Failure::failed("emulator", error.to_string()))?;
         let (mut config, servers) = emulation.start(&run).await?;
         let engine = load::development_engine(&config)?;
         let loaded = load_component(&component, &config, Some(&engine)).await?;
@@ -87,9 +88,9 @@ impl DevSession {
             password: "the password".into(),
         };
         let connect = ConnectOptions::parse(names, &materialize.url(), None);
-        let connect = connect.map_err(|error| Failure::failed("emulator", error))?;
+        let connect = connect.map_err(|error| Failure::failed("emulator", error.message()))?;
         let session = Session::connect(&connect).await;
-        let session = session.map_err(|error| Failure::failed("emulator", error))?;
+        let session = session.map_err(|error| Failure::failed("emulator", error.to_string()))?;
         let mut tables = String::new();
         let mut views = config.source.views();
         for (view, table) in views.iter_mut().zip(&declared) {
@@ -139,7 +140,6 @@ impl DevSession {
     ///
     /// # Errors
     /// When a connection setting is invalid.
-    #[allow(clippy::disallowed_methods, reason = "released `ConnectSource`")]
     pub fn targets(&self) -> Result<String, Failure> {
         let config = self.config();
         let servers = &self.servers;
@@ -159,8 +159,7 @@ impl DevSession {
         }
         for (name, connection) in &config.postgres {
             let options = load::connect_source(&Arc::new(config.clone()), name, connection)?();
-            let options =
-                options.map_err(|error| Failure::usage_with("config", Message::parse(&error)))?;
+            let options = options.map_err(|error| Failure::usage("config", error))?;
             lines += &format!(
                 "The target is the REAL PostgreSQL server {} (postgres.{name})\n",
                 options.target()

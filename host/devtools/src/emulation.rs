@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use mz_sink_config::input;
 use mz_sink_config::{ComponentPlace, Config, Emulator};
+use mz_sink_message::Message;
 use mz_sink_runtime::Failure;
 use mz_sink_runtime::escape::without_tokens;
 use mz_sink_runtime::scaffold::Overrides;
@@ -51,8 +52,8 @@ impl Emulation {
             }
         };
         if target.is_some() && emulators.is_empty() {
-            let message =
-                "is empty, so the sink could not reach an emulator; add the URL that it uses";
+            let message = Message::new("is empty, so the sink could not reach an emulator")
+                .advise("add the URL that it uses");
             return Err(config.wrong("grants.http", message).into());
         }
         let is_emulated = |url: &str| {
@@ -69,11 +70,12 @@ impl Emulation {
         if !emulators.is_empty()
             && let Some(grant) = grants.find(|grant| !is_emulated(&grant.url))
         {
-            let message = format!(
-                "does not cover {}, which the sink may reach, so the test would write to the real \
-                 server; add it, for example with \"receiver\", which accepts every request",
+            let message = Message::new(format!(
+                "does not cover {}, which the sink may reach, so the test would write to \
+                         the real server",
                 without_tokens(&grant.url)
-            );
+            ))
+            .advise("add it, for example with \"receiver\", which accepts every request");
             return Err(config.wrong("test.emulate", message).into());
         }
         let is_granted = |url: &str| config.grants.http.iter().any(|grant| grant.url == url);

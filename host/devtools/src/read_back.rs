@@ -116,7 +116,7 @@ async fn output(command: &[String], view: &str, is_typed: bool) -> Result<String
     let failed = |problem: &str| {
         SinkError::Permanent(Failure {
             code: "test-read".into(),
-            message: format!("test.read: {problem}"),
+            message: format!("test.read: {problem}").into(),
             retry_after_ms: None,
         })
     };

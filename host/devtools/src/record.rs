@@ -33,7 +33,7 @@ pub struct RecordOptions<'a> {
 }
 
 fn failed(error: SessionError) -> Failure {
-    Failure::failed_with(error.code(), error.message())
+    Failure::failed(error.code(), error.message())
 }
 
 fn unwritable(out: &Path, error: &io::Error) -> Failure {

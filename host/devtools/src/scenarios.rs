@@ -15,7 +15,7 @@ pub fn recorded(path: &Path) -> Result<Scenario, Failure> {
     let file = std::fs::File::open(path).map_err(failed)?;
     let name = path.file_stem().unwrap_or_default().to_string_lossy();
     let read = Scenario::of_stream(&name, std::io::BufReader::new(file));
-    read.map_err(|error| Failure::usage("stream", error))
+    read.map_err(|error| Failure::usage("stream", error.to_string()))
 }
 
 /// The built-in scenarios, followed by those in `folders`.
@@ -37,7 +37,8 @@ pub fn load<'a>(folders: impl Iterator<Item = &'a Path>) -> Result<Vec<Scenario>
             let text = input::read_text(&path, input::MAX_GENERATED_FILE).map_err(failed)?;
             let name = path.file_stem().unwrap_or_default().to_string_lossy();
             let scenario = Scenario::parse(&name, &text);
-            scenarios.push(scenario.map_err(|error| Failure::usage("scenario", error))?);
+            scenarios
+                .push(scenario.map_err(|error| Failure::usage("scenario", error.to_string()))?);
         }
     }
     Ok(scenarios)

@@ -31,7 +31,7 @@ pub fn watch(folder: &Path, mut test: impl FnMut()) -> Result<(), Failure> {
         return Err(Failure::usage("arguments", "--watch rebuilds a project")
             .advise("specify its directory instead of a component"));
     }
-    let failed = |error: notify::Error| Failure::failed("watch", error);
+    let failed = |error: notify::Error| Failure::failed("watch", error.to_string());
     // Some platforms report canonical paths, whichever path is watched.
     let folder = folder
         .canonicalize()

@@ -9,6 +9,7 @@ use mz_sink_core::chunk::Chunk;
 use mz_sink_core::dead_letter::Refused;
 use mz_sink_core::delivery::{BatchKey, DeliveryMode, Rejection};
 use mz_sink_core::types::View;
+use mz_sink_message::Message;
 use tokio::runtime::{Handle, RuntimeFlavor};
 
 use crate::disk::blocking;
@@ -31,7 +32,7 @@ mod tests;
 pub(crate) fn lost(error: PullError) -> SinkError {
     SinkError::Retryable(Failure {
         code: "source-lost".into(),
-        message: error.to_string(),
+        message: error.into(),
         retry_after_ms: None,
     })
 }
@@ -259,8 +260,10 @@ impl BatchReader {
             server_message: rejection.server_message.as_deref(),
         };
         let letters = &self.prepare.dead_letters;
-        blocking(|| letters.keep(&refused))
-            .map_err(|e| PullError::NotKept(format!("the dead-letter log cannot be written: {e}")))
+        blocking(|| letters.keep(&refused)).map_err(|error| {
+            let cause = error.downcast::<Message>().unwrap_or_else(Message::new);
+            PullError::NotKept(cause.after("the dead-letter log cannot be written: "))
+        })
     }
 
     /// Blocks until the accessed row is available, for native sinks that do not call `poll_ready`.

@@ -19,6 +19,7 @@ use mz_sink_core::delivery::DeliveryMode;
 use mz_sink_core::other_rows::Occupancy;
 use mz_sink_core::renewal::epoch_of;
 use mz_sink_core::types::{Frontier, View};
+use mz_sink_message::{Message, setting};
 
 use crate::checkpoint_store::CheckpointStore;
 use crate::claim::{Claim, LeaseTerms, boxed};
@@ -285,16 +286,17 @@ impl<S: ReadBack, C: CheckpointStore> ReadBack for Checkpointed<S, C> {
 
 fn no_checkpoint() -> SinkError {
     SinkError::Store(
-        "the sink stores no checkpoint, so each start would resend everything; set \
-         checkpoint.store, for example to \"file:sink.checkpoint\""
-            .into(),
+        Message::new("the sink stores no checkpoint, so each start would resend everything")
+            .advise_with(
+                "set {}, for example to \"file:sink.checkpoint\"",
+                [setting("checkpoint.store")],
+            ),
     )
 }
 
 fn two_checkpoints() -> SinkError {
     SinkError::Store(
-        "the sink stores its own checkpoint, and a second one could contradict it; remove \
-         checkpoint.store"
-            .into(),
+        Message::new("the sink stores its own checkpoint, and a second one could contradict it")
+            .advise_with("remove {}", [setting("checkpoint.store")]),
     )
 }

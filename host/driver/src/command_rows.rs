@@ -174,7 +174,6 @@ impl Refusals {
 }
 
 impl DeadLetters for Refusals {
-    #[allow(clippy::disallowed_methods, reason = "a guest's text")]
     fn keep(&self, refused: &Refused<'_>) -> io::Result<u64> {
         let Refused {
             view,
@@ -189,8 +188,7 @@ impl DeadLetters for Refusals {
             // accept a row that another writer has put under the same key.
             Some(letters) if chunk.op(row) == Op::Put => letters.keep(refused)?,
             _ => {
-                let message =
-                    Message::from_guest(refused.message).after("a row was rejected again: ");
+                let message = Message::new(refused.message).after("a row was rejected again: ");
                 tracing::warn!(message = message.logged(), view = %view.name, category);
                 0
             }

@@ -116,14 +116,12 @@ pub struct LogDeadLetters {
 }
 
 impl DeadLetters for LogDeadLetters {
-    #[allow(clippy::disallowed_methods, reason = "a guest's text")]
     fn keep(&self, refused: &Refused<'_>) -> io::Result<u64> {
         let key = self
             .log_key
             .then(|| keys::key_text(refused.view, refused.chunk, refused.row));
-        // Parse the sink's message, because it may recommend a command as a remedy.
         let message =
-            Message::from_guest(refused.message).after("a row was not delivered to the target: ");
+            Message::new(refused.message).after("a row was not delivered to the target: ");
         tracing::warn!(
             message = message.logged(),
             sink_id = %self.sink_id,

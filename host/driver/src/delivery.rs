@@ -77,7 +77,7 @@ impl<S: Sink> Delivery<'_, S> {
                     plan: Some(plan), ..
                 },
             ) => Err(self.recover(plan, error).await),
-            (Err(error), _) => Err(SessionError::Ledger(error.to_string()).into()),
+            (Err(error), _) => Err(SessionError::Ledger(error.message()).into()),
         }
     }
 

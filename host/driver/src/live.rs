@@ -18,6 +18,7 @@ use std::time::Duration;
 
 use mz_sink_core::live::{Live, LiveBatch, LiveError};
 use mz_sink_core::session::{SessionError, SourceEvent, ViewReader};
+use mz_sink_message::Message;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -36,20 +37,31 @@ const SHUTDOWN_GRACE: Duration = Duration::from_secs(1);
 #[non_exhaustive]
 pub enum LiveFailure {
     /// Materialize returned an error, or the connection to it failed.
-    #[error(transparent)]
+    #[error("{}", self.message())]
     Server(SessionError),
     /// The stream is invalid, or has exceeded a buffer limit.
     #[error(transparent)]
     Live(#[from] LiveError),
     /// Changes could not be spilled to disk.
-    #[error(
-        "changes could not be spilled to disk: {0}; free some disk space, or choose another \
-         directory with --spill-dir"
-    )]
+    #[error("{}", self.message())]
     Spill(io::Error),
     /// A line could not be written to the output, or a background task has stopped.
     #[error(transparent)]
     Output(io::Error),
+}
+
+impl LiveFailure {
+    /// Returns the problem and its remedy.
+    pub fn message(&self) -> Message {
+        match self {
+            Self::Server(error) => error.message(),
+            Self::Spill(value) => {
+                Message::new(format!("changes could not be spilled to disk: {value}"))
+                    .advise("free some disk space, or choose another directory with --spill-dir")
+            }
+            other => Message::new(other),
+        }
+    }
 }
 
 /// Subscribes on the connected `source`, and passes each output line to `show`. Reading continues

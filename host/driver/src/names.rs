@@ -225,7 +225,7 @@ fn malformed() -> ServerError {
         code: None,
         message: "the subscription to the catalog ended or sent an unexpected row".into(),
         detail: None,
-        hint: None,
+        remedy: Vec::new(),
     }
 }
 

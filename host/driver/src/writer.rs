@@ -25,6 +25,7 @@ use mz_sink_core::owner::{Claim, Claimed, Origin, Owner};
 use mz_sink_core::renewal::epoch_of;
 use mz_sink_core::session::{SessionConfig, SessionError, Write};
 use mz_sink_core::types::{Envelope, Frontier, Guarantee, View};
+use mz_sink_message::Message;
 use tracing::field::display;
 
 use crate::batch::Prepare;
@@ -40,8 +41,11 @@ use crate::state::{Identity, Intent, Opening, SinkState};
 const FIND_ATTEMPTS: usize = 20;
 
 /// Why a command cannot write to a sink that depends on its ledger.
-pub(crate) const NO_LEDGER: &str = "the sink's ledger is not available here, so nothing was written; \
-    run this command where the sink runs, or run the sink until it has rebuilt its ledger";
+pub(crate) fn no_ledger() -> Message {
+    Message::new("the sink's ledger is not available here, so nothing was written").advise(
+        "run this command where the sink runs, or run the sink until it has rebuilt its ledger",
+    )
+}
 
 pub(crate) enum WriteError {
     Sink(SinkError),
@@ -71,7 +75,8 @@ impl WriteError {
     pub(crate) fn during(self, call: &'static str) -> SessionError {
         match self {
             Self::Sink(error) => SessionError::of_sink(call, error),
-            Self::Ledger(report) => SessionError::Ledger(format!("{report:?}")),
+            Self::Ledger(Report::Restart(why) | Report::Failed(why)) => SessionError::Ledger(why),
+            Self::Ledger(report) => SessionError::Ledger(format!("{report:?}").into()),
             Self::State(error) => error,
         }
     }
@@ -345,7 +350,7 @@ impl<'a, S: Sink> Writer<'a, S> {
                 let latest = self.checkpoint().await;
                 let latest = latest.map_err(|error| SessionError::of_sink("checkpoint", error))?;
                 if latest.as_deref() == Some(stored) {
-                    return Err(SessionError::Ledger(NO_LEDGER.into()));
+                    return Err(SessionError::Ledger(no_ledger()));
                 }
             }
             _ => ledger::remove_tag(claim),

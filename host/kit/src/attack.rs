@@ -12,6 +12,7 @@ use futures::StreamExt as _;
 use mz_sink_core::other_rows::OtherRows;
 use mz_sink_core::session::FailedCall;
 use mz_sink_core::types::{Envelope, Guarantee};
+use mz_sink_message::Message;
 
 use crate::declared;
 use crate::error::Unusable;
@@ -254,7 +255,7 @@ impl<T: Target> Arena<T> {
                 }
                 Err(reason) if chosen.is_any() => {
                     let reason = format!("{name} does not apply: {reason}");
-                    return Err(Unusable::Selection(reason).into());
+                    return Err(Unusable::Selection(reason.into()).into());
                 }
                 Err(_) => continue,
             };
@@ -265,7 +266,7 @@ impl<T: Target> Arena<T> {
                     self.progress.skip(name, &format!("only for {sinks}"));
                 } else if chosen.is_any() {
                     let reason = format!("{} is for {sinks}", scenario.name);
-                    return Err(Unusable::Selection(reason).into());
+                    return Err(Unusable::Selection(reason.into()).into());
                 }
                 continue;
             }
@@ -382,7 +383,7 @@ impl<T: Target> Arena<T> {
                 add(self.many(name, about, runs, options.jobs).await?)?;
             } else if is_asked_for {
                 let text = format!("{name}: the sink makes no call to which this fault applies");
-                return Err(End::Unusable(Unusable::Selection(text)));
+                return Err(End::Unusable(Unusable::Selection(text.into())));
             }
         }
         Ok(())
@@ -392,13 +393,15 @@ impl<T: Target> Arena<T> {
 /// The error for a selected fault that could not be injected.
 fn no_call(id: &str, Point { call, fault }: Point, calls: u64) -> Unusable {
     Unusable::Selection(match call {
-        _ if calls == 0 => format!("{id}: in this scenario, the sink makes no call"),
+        _ if calls == 0 => format!("{id}: in this scenario, the sink makes no call").into(),
         call if (1..=calls).contains(&call) => {
             let name = fault.name();
-            format!("{id}: {name} does not apply to call {call}; choose another call or fault")
+            Message::new(format!("{id}: {name} does not apply to call {call}"))
+                .advise("choose another call or fault")
         }
         _ => {
             format!("{id}: there is no call {call}; in this run, the sink makes calls 1 to {calls}")
+                .into()
         }
     })
 }

@@ -70,7 +70,8 @@ pub(crate) fn judge(
     deliveries: &[Delivery],
 ) -> Result<Option<&'static str>, Problem> {
     let words = words(scenario);
-    let words = words.map_err(|error| Problem::Unusable(format!("too many rows: {error}")))?;
+    let words =
+        words.map_err(|error| Problem::Unusable(format!("too many rows: {error}").into()))?;
     let accepted = deliveries
         .iter()
         .enumerate()

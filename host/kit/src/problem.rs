@@ -2,6 +2,7 @@
 
 use mz_sink_core::batch::Failure;
 use mz_sink_core::session::SessionError;
+use mz_sink_message::Message;
 
 use crate::fault::{Fault, Point};
 use crate::rules::*;
@@ -22,7 +23,7 @@ pub(crate) enum When {
 #[derive(Debug)]
 pub(crate) enum Problem {
     /// The kit cannot test this. The text says what to do.
-    Unusable(String),
+    Unusable(Message),
     /// The worker ended with an error.
     Ended(SessionError),
     /// The sink crashed, or did not return in time.
@@ -90,7 +91,7 @@ pub(crate) fn diagnose(scenario: &Scenario, points: &[Point], problem: Problem) 
     let is_overtaken = points.iter().any(is_late);
     let plain = |rule, what: &str| Diagnosis::new(rule, what, Vec::new());
     match problem {
-        Problem::Unusable(text) => plain(&FREE_CHOICE, &text),
+        Problem::Unusable(message) => plain(&FREE_CHOICE, &message.to_string()),
         Problem::Broken(diagnosis) => diagnosis,
         // The same stream worked without the fault, so the host must have resumed from a wrong
         // position.
@@ -117,7 +118,7 @@ pub(crate) fn diagnose(scenario: &Scenario, points: &[Point], problem: Problem) 
             plain(rule, &error.to_string())
         }
         Problem::Crashed { failure, said } => {
-            let is_late = failure.message.contains("_timeout");
+            let is_late = failure.message.to_string().contains("_timeout");
             let rule = match fault {
                 _ if is_late => &IN_TIME,
                 None if *scenario.rule == FULL_CALL => &FULL_CALL,

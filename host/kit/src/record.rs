@@ -4,6 +4,7 @@ use std::collections::{HashSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use mz_sink_core::batch::Failure;
+use mz_sink_message::Message;
 use mz_sink_sandbox::Hazard;
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -58,7 +59,7 @@ pub(crate) struct Log {
     /// The last call that has ended, and how.
     pub(crate) last_call: Option<String>,
     /// The host's first denial, as worded for an operator.
-    pub(crate) denial: Option<String>,
+    pub(crate) denial: Option<Message>,
     /// The first warning of the host about each hazard.
     warnings: Vec<(Hazard, String)>,
     /// The last exception, unless a write has succeeded since.

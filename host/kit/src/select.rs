@@ -2,6 +2,8 @@
 
 use std::str::FromStr;
 
+use mz_sink_message::Message;
+
 use crate::error::Unusable;
 use crate::fault::{Fault, Point};
 use crate::random;
@@ -96,10 +98,11 @@ pub(crate) fn check(
         }
         if name == random::ALL {
             if fault.is_some() || !points.is_empty() {
-                return Err(Unusable::Selection(format!(
-                    "{name} has random faults; to inject other faults, choose one of its \
-                     scenarios, such as {name}-7"
-                )));
+                return Err(Unusable::Selection(
+                    Message::new(format!("{name} has random faults")).advise(format!(
+                        "to inject other faults, choose one of its scenarios, such as {name}-7"
+                    )),
+                ));
             }
             continue;
         }
@@ -108,18 +111,21 @@ pub(crate) fn check(
                 return Err(Unusable::Selection(format!(
                     "{name} is for sinks that store the checkpoint in their target, but this one \
                      sends events"
-                )));
+                ).into()));
             }
             Some(_) => {}
             None => {
                 let names = scenarios.iter().map(|scenario| scenario.name.as_str());
                 let names: Vec<_> = names.collect();
-                return Err(Unusable::Selection(format!(
-                    "there is no scenario {name:?}; the scenarios are {}, and {all} or {all}-N \
+                return Err(Unusable::Selection(
+                    format!(
+                        "there is no scenario {name:?}; the scenarios are {}, and {all} or {all}-N \
                      for any number N",
-                    names.join(", "),
-                    all = random::ALL
-                )));
+                        names.join(", "),
+                        all = random::ALL
+                    )
+                    .into(),
+                ));
             }
         }
     }

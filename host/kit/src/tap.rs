@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use mz_sink_message::Message;
 use mz_sink_sandbox::Hazard;
 use mz_sink_sandbox::interpose::{Call, CallOutcome, FaultAction, Interposer, Pause};
 use tokio::sync::{oneshot, watch};
@@ -177,7 +178,10 @@ impl Interposer for Tap {
         if let Call::Http { body, .. } = call
             && String::from_utf8_lossy(body).contains(crate::scenario::PLACEHOLDER)
         {
-            self.warned(Hazard::PlaceholderSent, Hazard::PLACEHOLDER_IN_BODY);
+            self.warned(
+                Hazard::PlaceholderSent,
+                &Hazard::placeholder_in_body().to_string(),
+            );
         }
         let mut log = self.record.log();
         if self.worker == 0 {
@@ -312,9 +316,9 @@ impl Interposer for Tap {
         }
     }
 
-    fn denied(&self, text: &str) {
+    fn denied(&self, message: &Message) {
         let mut log = self.record.log();
-        log.denial.get_or_insert_with(|| text.into());
+        log.denial.get_or_insert_with(|| message.clone());
     }
 
     fn response_body(&self, number: u64) -> Option<Body> {

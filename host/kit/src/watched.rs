@@ -69,7 +69,7 @@ pub(crate) fn told(error: &SinkError, sink_id: &str) -> String {
         SinkError::Conflict(found) => {
             return format!("conflict: it found {}", shown(found.as_deref(), sink_id));
         }
-        SinkError::Store(text) => return text.clone(),
+        SinkError::Store(text) => return text.to_string(),
         SinkError::Retryable(failure) => ("retryable", failure),
         SinkError::Permanent(failure) => ("permanent", failure),
         SinkError::Unknown(failure) => ("unknown", failure),
@@ -155,7 +155,7 @@ impl<S: Sink> Sink for Watched<S> {
                 if let SinkError::Retryable(failure) | SinkError::Permanent(failure) = error {
                     let mut hazards = [Hazard::RequestOpen, Hazard::RequestFailed].into_iter();
                     if let Some(hazard) = hazards.find(|hazard| hazard.code() == failure.code) {
-                        self.tap.record.warns(hazard, &failure.message);
+                        self.tap.record.warns(hazard, &failure.message.to_string());
                     }
                 }
             }

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use mz_sink_config::ConfigError;
 use mz_sink_config::tenants::{Documents, Listing, Serve, SinkName, TenantSink};
+use mz_sink_message::Message;
 use mz_sink_runtime::Failure;
 use mz_sink_supervisor::{DesiredStateSource, Form, SinkCatalog};
 use tokio::sync::watch;
@@ -182,9 +183,10 @@ impl Assignment {
 
 /// An error about an unknown section lists those of a file, which are not those of a resource.
 fn refer_to_kubectl(error: &mut ConfigError) {
-    let unknown = error.unknown_section().map(String::from);
+    let unknown = error.unknown_section();
     if let (Some(name), ConfigError::Field { message, .. }) = (unknown, error) {
-        *message = format!("unknown field `{name}`; `kubectl explain` lists the fields");
+        *message = Message::new(format!("unknown field `{name}`"))
+            .advise("`kubectl explain` lists the fields");
     }
 }
 
@@ -216,7 +218,7 @@ impl DesiredStateSource for AssignmentSource {
             return std::future::pending().await;
         };
         let listing = tokio::task::spawn_blocking(move || assignment.listing()).await;
-        listing.map_err(|error| Failure::failed("runtime", error))
+        listing.map_err(|error| Failure::failed("runtime", error.to_string()))
     }
 
     fn form(&self) -> Form {

@@ -94,7 +94,7 @@ pub async fn serve(
     let released = lease.await;
     let _ = tokio::time::timeout(FLUSH_WITHIN, event_writer).await;
     let controlled = released.and(controlled);
-    controlled.map_err(|error| Failure::failed("panicked", error))??;
+    controlled.map_err(|error| Failure::failed("panicked", error.to_string()))??;
     supervised
 }
 

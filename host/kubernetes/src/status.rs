@@ -377,7 +377,7 @@ pub(crate) fn invalid_spec(error: &ConfigError) -> Rejection {
             format!("spec.{field}: {message}")
         }
         ConfigError::Syntax { message, .. } | ConfigError::Refused { message, .. } => {
-            message.clone()
+            message.to_string()
         }
         other => other.to_string(),
     };

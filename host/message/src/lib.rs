@@ -3,13 +3,14 @@
 //! Like the protocol, this crate must not contain I/O, async, a clock or randomness.
 
 pub mod excerpt;
+mod finding;
 mod message;
 pub mod names;
 pub mod plural;
 pub mod redact;
 
+pub use finding::{Finding, Level};
 pub use message::{
-    Audience, CLOSE_QUOTE, Form, Layout, Message, PROGRAM, Part, advice_start, assign, command,
-    command_with, ends_in_quotation, foreign, own_words_start, quotation, quoted_setting,
-    resembles_advice, setting, shell_word, short_command, text,
+    Audience, Form, Layout, Message, PROGRAM, Part, assign, assign_all_in, assign_in, command,
+    command_with, fill, quoted_setting, setting, shell_word, short_command, text,
 };

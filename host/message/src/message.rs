@@ -6,29 +6,20 @@
 //! configuration file.
 //!
 //! A message stays typed in the log ([`Message::logged`]) and in the admin API (its `Serialize`).
-//! Text that arrives as a string is trusted according to its author:
-//!
-//! | author | constructor | what can become advice |
-//! | --- | --- | --- |
-//! | a target or Materialize | [`foreign`] | nothing |
-//! | a guest | [`Message::from_guest`] | its words, and known commands that delete nothing |
-//! | a `serve` that sent no parts | [`Message::from_server`] | the same, and a sink's name in them |
-//! | the host, in a released type that holds only strings | [`Message::parse`] | its words, and known commands |
-//!
-//! Clippy disallows the three parsers, except in adapters that state their reason.
+//! Nothing searches a problem for advice, so text from a target, from Materialize or from a guest
+//! never becomes a remedy. A guest sends its remedy separately: see [`Message::advise_as_guest`].
 
 mod commands;
-mod parse;
-mod quotation;
+mod guest;
+mod layout;
 mod render;
 #[cfg(test)]
 mod tests;
 mod wire;
 
 pub use commands::PROGRAM;
-pub use parse::{advice_start, foreign, resembles_advice};
-pub use quotation::{CLOSE_QUOTE, ends_in_quotation, own_words_start, quotation};
-pub use render::{Audience, Form, Layout};
+pub use layout::Layout;
+pub use render::{Audience, Form};
 
 use crate::excerpt::excerpt;
 
@@ -97,6 +88,35 @@ pub fn assign(name: &str, value: &str) -> Part {
     }
 }
 
+/// Returns a part that reads `` `key = value` in [table] ``. `value` must be TOML.
+pub fn assign_in(table: &str, key: &str, value: &str) -> Part {
+    Part::Setting {
+        name: format!("{table}.{key}"),
+        value: Some(value.into()),
+        text: format!("`{key} = {value}` in [{table}]"),
+    }
+}
+
+/// Returns the parts for several assignments in one table, which read
+/// `` `a = 1`, `b = 2` and `c = 3` in [table] ``. Each value must be TOML.
+pub fn assign_all_in(table: &str, assignments: &[(&str, &str)]) -> Vec<Part> {
+    let mut parts = Vec::new();
+    for (index, (key, value)) in assignments.iter().enumerate() {
+        match assignments.len() - index {
+            1 => parts.push(assign_in(table, key, value)),
+            left => {
+                parts.push(Part::Setting {
+                    name: format!("{table}.{key}"),
+                    value: Some((*value).into()),
+                    text: format!("`{key} = {value}`"),
+                });
+                parts.push(text(if left == 2 { " and " } else { ", " }));
+            }
+        }
+    }
+    parts
+}
+
 /// Returns a part for a command without arguments.
 pub fn command(name: &'static str) -> Part {
     command_with(name, [])
@@ -135,7 +155,12 @@ pub fn shell_word(word: &str) -> String {
 
 /// An error or a warning: the problem and, if one is known, the remedy.
 #[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub struct Message {
+#[serde(transparent)]
+pub struct Message(Box<Content>);
+
+/// The content of a [`Message`]. It is boxed to keep error types small.
+#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+struct Content {
     /// Describes the failed call into the sink, if the message comes from one. A [`Layout`] shows
     /// this as a detail, because the sink's own error text makes a better summary.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -147,7 +172,7 @@ pub struct Message {
 }
 
 /// Replaces each `{}` of a template by a part.
-fn fill(template: &'static str, parts: impl IntoIterator<Item = Part>) -> Vec<Part> {
+pub fn fill(template: &'static str, parts: impl IntoIterator<Item = Part>) -> Vec<Part> {
     let mut parts = parts.into_iter();
     let mut filled = Vec::new();
     for (index, piece) in template.split("{}").enumerate() {
@@ -170,10 +195,10 @@ impl Message {
 
     /// Creates a message from a template in which each `{}` stands for one of `parts`.
     pub fn with(problem: &'static str, parts: impl IntoIterator<Item = Part>) -> Self {
-        Self {
+        Self(Box::new(Content {
             problem: fill(problem, parts),
-            ..Self::default()
-        }
+            ..Content::default()
+        }))
     }
 
     /// Prefixes the problem with the setting that it is about.
@@ -184,7 +209,7 @@ impl Message {
 
     /// Prepends `part` to the problem.
     pub fn after_part(mut self, part: Part) -> Self {
-        self.problem.insert(0, part);
+        self.0.problem.insert(0, part);
         self
     }
 
@@ -192,17 +217,29 @@ impl Message {
     /// one, and otherwise to the problem.
     #[must_use]
     pub fn after(mut self, prefix: impl ToString) -> Self {
-        match &mut self.call {
+        match &mut self.0.call {
             Some(call) => call.insert_str(0, &prefix.to_string()),
-            None => self.problem.insert(0, text(prefix)),
+            None => self.0.problem.insert(0, text(prefix)),
         }
         self
+    }
+
+    /// Removes the first word of the problem, such as the name of a setting. Returns that word and
+    /// the rest, or `None` if the problem does not begin with a word and a space.
+    pub fn split_first_word(mut self) -> Option<(String, Self)> {
+        let Some(Part::Text(first)) = self.0.problem.first_mut() else {
+            return None;
+        };
+        let (word, rest) = first.split_once(' ')?;
+        let word = word.to_owned();
+        *first = rest.to_owned();
+        Some((word, self))
     }
 
     /// Records which call into the sink returned this message.
     #[must_use]
     pub fn in_call(mut self, call: String) -> Self {
-        self.call = Some(call);
+        self.0.call = Some(call);
         self
     }
 
@@ -216,13 +253,19 @@ impl Message {
     /// begins with a capital letter, it becomes a new sentence. Otherwise it follows a semicolon.
     #[must_use]
     pub fn advise_with(self, remedy: &'static str, parts: impl IntoIterator<Item = Part>) -> Self {
-        let remedy = fill(remedy, parts);
+        self.advise_parts(fill(remedy, parts))
+    }
+
+    /// Like [`Self::advise_with`], for a filled template. An empty `remedy` changes nothing.
+    #[must_use]
+    pub fn advise_parts(self, remedy: Vec<Part>) -> Self {
         let is_sentence = match remedy.first() {
             Some(Part::Text(first)) => first.starts_with(char::is_uppercase),
-            _ => false,
+            Some(_) => false,
+            None => return self,
         };
         let mut message = self.append(if is_sentence { ". " } else { "; " });
-        message.remedy.extend(remedy);
+        message.0.remedy.extend(remedy);
         message
     }
 
@@ -230,7 +273,7 @@ impl Message {
     #[must_use]
     pub fn advise_after(self, separator: &str, remedy: impl ToString) -> Self {
         let mut message = self.append(separator);
-        message.remedy.push(text(remedy));
+        message.0.remedy.push(text(remedy));
         message
     }
 
@@ -239,29 +282,49 @@ impl Message {
     #[must_use]
     pub fn advise_restart(self, separator: &str, advice: impl ToString) -> Self {
         let mut message = self.append(separator);
-        message.remedy.push(Part::Restart(advice.to_string()));
+        message.0.remedy.push(Part::Restart(advice.to_string()));
         message
     }
 
     /// Adds text at the end.
     #[must_use]
     pub fn append(mut self, suffix: impl ToString) -> Self {
-        if self.remedy.is_empty() {
-            self.problem.push(text(suffix));
+        if self.0.remedy.is_empty() {
+            self.0.problem.push(text(suffix));
         } else {
-            self.remedy.push(text(suffix));
+            self.0.remedy.push(text(suffix));
         }
+        self
+    }
+
+    /// Adds a sentence at the end, from a template in which each `{}` stands for one of `parts`.
+    #[must_use]
+    pub fn append_sentence(
+        mut self,
+        sentence: &'static str,
+        parts: impl IntoIterator<Item = Part>,
+    ) -> Self {
+        let end = if self.0.remedy.is_empty() {
+            &mut self.0.problem
+        } else {
+            &mut self.0.remedy
+        };
+        if let Some(Part::Text(last)) = end.last_mut() {
+            last.truncate(last.trim_end_matches(['.', ' ']).len());
+        }
+        end.push(text(". "));
+        end.extend(fill(sentence, parts));
         self
     }
 
     /// Returns the parts of the problem, followed by the parts of the remedy.
     pub fn parts(&self) -> impl Iterator<Item = &Part> {
-        self.problem.iter().chain(&self.remedy)
+        self.0.problem.iter().chain(&self.0.remedy)
     }
 
     /// Returns the parts of the remedy, which are empty if no remedy is known.
     pub fn remedy(&self) -> &[Part] {
-        &self.remedy
+        &self.0.remedy
     }
 
     /// Returns the message as a `tracing` value, as in `warn!(message = message.logged())`. A
@@ -274,19 +337,18 @@ impl Message {
     /// Removes the remedy, for a context in which it would be wrong.
     #[must_use]
     pub fn without_remedy(mut self) -> Self {
-        if !std::mem::take(&mut self.remedy).is_empty()
-            && let Some(Part::Text(last)) = self.problem.last_mut()
+        if !std::mem::take(&mut self.0.remedy).is_empty()
+            && let Some(Part::Text(last)) = self.0.problem.last_mut()
         {
-            last.truncate(render::without_separator(last).len());
+            last.truncate(layout::without_separator(last).len());
         }
         self
     }
 
     /// Replaces backticks with single quotes in every text part that mentions `mz-wasm-sink`. This
-    /// keeps an untrusted name, such as a column name, from looking like a suggested command or
-    /// being parsed as one.
+    /// keeps an untrusted name, such as a column name, from looking like a suggested command.
     pub fn without_commands_in_text(mut self) -> Self {
-        for part in self.problem.iter_mut().chain(&mut self.remedy) {
+        for part in self.0.problem.iter_mut().chain(&mut self.0.remedy) {
             if let Part::Text(text) = part
                 && text.contains(PROGRAM)
             {
@@ -299,13 +361,38 @@ impl Message {
     /// Adds the remedy of `other`, unless this message has one.
     #[must_use]
     pub fn or_remedy_of(self, other: Self) -> Self {
-        if !self.remedy.is_empty() || other.remedy.is_empty() {
-            return self;
+        if self.0.remedy.is_empty() {
+            self.advise_parts(other.0.remedy)
+        } else {
+            self
         }
-        Self {
-            remedy: other.remedy,
-            ..self.append("; ")
+    }
+
+    /// Adds the problem of `other` after a semicolon. If `other` has a remedy, it becomes the
+    /// remedy of the result, and an earlier remedy stays in the text beside its own problem.
+    #[must_use]
+    pub fn and(mut self, other: Self) -> Self {
+        let mut remedy = std::mem::take(&mut self.0.remedy);
+        if !other.0.remedy.is_empty() {
+            self.0.problem.append(&mut remedy);
         }
+        if remedy.is_empty() {
+            self.0.problem.push(text("; "));
+        }
+        self.0.problem.extend(other.0.problem);
+        self.0.remedy = other.0.remedy;
+        self.advise_parts(remedy)
+    }
+
+    /// Applies `edit` to every text part, for example to mask secrets or control characters.
+    #[must_use]
+    pub fn map_text(mut self, edit: impl Fn(&str) -> String) -> Self {
+        for part in self.0.problem.iter_mut().chain(&mut self.0.remedy) {
+            if let Part::Text(text) | Part::Restart(text) | Part::Setting { text, .. } = part {
+                *text = edit(text);
+            }
+        }
+        self
     }
 
     /// Prepends `summary` to the message, so that a [`Layout`] begins with it. Any description of a
@@ -313,7 +400,7 @@ impl Message {
     /// its prefix to that description, which a layout shows only as a detail.
     #[must_use]
     pub fn below(mut self, summary: impl ToString) -> Self {
-        let call = self.call.take().map(|call| call + ": ");
+        let call = self.0.call.take().map(|call| call + ": ");
         self.after(call.unwrap_or_default()).after(summary)
     }
 
@@ -327,7 +414,7 @@ impl Message {
         if excess == 0 {
             return self;
         }
-        let parts = self.problem.iter_mut().chain(&mut self.remedy);
+        let parts = self.0.problem.iter_mut().chain(&mut self.0.remedy);
         let texts = parts.filter_map(|part| match part {
             Part::Text(text) => Some(text),
             _ => None,
@@ -341,6 +428,18 @@ impl Message {
             // would make it look runnable.
             _ => Self::new(excerpt(&whole, max).replace('`', "'")),
         }
+    }
+}
+
+impl From<&str> for Message {
+    fn from(problem: &str) -> Self {
+        Self::new(problem)
+    }
+}
+
+impl From<String> for Message {
+    fn from(problem: String) -> Self {
+        Self::new(problem)
     }
 }
 

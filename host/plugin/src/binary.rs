@@ -6,6 +6,8 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use mz_sink_message::Message;
+
 use crate::error::LoadError;
 use crate::recent::{Identity, RecentFiles};
 use crate::script;
@@ -80,7 +82,7 @@ impl Binary {
     pub(crate) fn structure(&self, limits: &ComponentLimits) -> Result<Structure, LoadError> {
         self.check_header()?;
         structure::read(&self.bytes, limits).map_err(|refusal| match refusal {
-            Refusal::Invalid(reason) => self.invalid(&format!(
+            Refusal::Invalid(reason) => self.invalid(format!(
                 "it is malformed (was it copied completely?): {reason}"
             )),
             Refusal::Over {
@@ -99,10 +101,13 @@ impl Binary {
     /// the code to compile.
     pub(crate) fn detach_script(&mut self) -> Result<Arc<[u8]>, LoadError> {
         let script = script::detach(&mut self.bytes).ok_or_else(|| {
-            self.invalid(&format!(
-                "it needs its script in one custom section `{}`; build it again, and do not strip it",
-                script::SECTION
-            ))
+            self.invalid(
+                Message::new(format!(
+                    "it needs its script in one custom section `{}`",
+                    script::SECTION
+                ))
+                .advise("build it again, and do not strip it"),
+            )
         })?;
         self.digest = digest(&self.bytes);
         Ok(script)
@@ -124,10 +129,10 @@ impl Binary {
     }
 
     /// The error for a file that is not a valid component.
-    pub(crate) fn invalid(&self, reason: &str) -> LoadError {
+    pub(crate) fn invalid(&self, reason: impl Into<Message>) -> LoadError {
         LoadError::Invalid {
             path: self.path.clone(),
-            reason: clean(reason, 1024),
+            reason: reason.into().map_text(|text| clean(text, 1024)),
         }
     }
 

@@ -15,6 +15,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use mz_sink_files::{Durability, Mode, PARTIAL_PREFIX};
+use mz_sink_message::Message;
 use wasmtime::component::Component;
 
 use crate::artifact::{Artifact, Origin};
@@ -168,32 +169,34 @@ fn check(dir: &Path) -> Result<(), LoadError> {
     let found =
         std::fs::metadata(dir).map_err(|e| refused(dir, format!("cannot check it: {e}")))?;
     if !found.is_dir() {
-        return Err(refused(dir, "it is not a directory".to_owned()));
+        return Err(refused(dir, "it is not a directory"));
     }
     let user = user();
-    if found.uid() != user {
+    let uid = found.uid();
+    if uid != user {
         return Err(refused(
             dir,
-            format!(
-                "it is owned by user {uid}, not by the current user {user}; run this command as \
-                 the owner, for example with `sudo -u '#{uid}'`",
-                uid = found.uid()
-            ),
+            Message::new(format!(
+                "it is owned by user {uid}, not by the current user {user}"
+            ))
+            .advise(format!(
+                "run this command as the owner, for example with `sudo -u '#{uid}'`"
+            )),
         ));
     }
     if found.mode() & 0o022 != 0 {
         return Err(refused(
             dir,
-            "it is writable by its group or others; run `chmod go-w` on it".to_owned(),
+            Message::new("it is writable by its group or others").advise("run `chmod go-w` on it"),
         ));
     }
     Ok(())
 }
 
-fn refused(dir: &Path, reason: String) -> LoadError {
+fn refused(dir: &Path, reason: impl Into<Message>) -> LoadError {
     LoadError::CacheDirectory {
         path: dir.to_owned(),
-        reason,
+        reason: reason.into(),
     }
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use mz_sink_config::{Config, ConfigError};
-use mz_sink_preflight::Finding;
+use mz_sink_message::{Finding, Message};
 use wasmtime::component::Linker;
 
 use crate::host::HostState;
@@ -20,9 +20,9 @@ pub trait Capability: Clone + Send + Sync + 'static {
     /// What an import allows, as `inspect` prints it.
     const DESCRIPTION: &'static str;
     /// The error of `check` if the capability is imported but not granted.
-    const NOT_GRANTED: &'static str;
+    fn not_granted() -> Message;
     /// The warning of `check` if the capability is granted but not imported.
-    const NOT_IMPORTED: &'static str;
+    fn not_imported() -> Message;
     /// Whether the capability reads `[capabilities.NAME]`. If not, that section is refused.
     const HAS_SECTION: bool = true;
 
@@ -88,8 +88,18 @@ pub enum SetupError {
         /// The stable error code.
         code: &'static str,
         /// What happened.
-        message: String,
+        message: Message,
     },
+}
+
+impl SetupError {
+    /// Returns the problem and its remedy.
+    pub fn message(&self) -> Message {
+        match self {
+            Self::Config(error) => error.message(),
+            Self::Failed { message, .. } => message.clone(),
+        }
+    }
 }
 
 /// The data of a store, as host functions see it.

@@ -7,6 +7,7 @@ use mz_sink_core::checkpoint::MAX_BYTES;
 use mz_sink_core::chunk::{self, Chunk};
 use mz_sink_core::typed::catalog_name;
 use mz_sink_core::types::{self, Envelope, Guarantee, View};
+use mz_sink_message::Message;
 
 use crate::bindings::exports::materialize::sink::sink as exported;
 use crate::bindings::materialize::sink::{changes, types as wit};
@@ -146,7 +147,8 @@ pub(crate) fn pull_error(error: PullError) -> changes::PullError {
 }
 
 /// Converts a guest's error, and sanitises its strings for logging.
-pub(crate) fn sink_error(error: wit::Error) -> SinkError {
+pub(crate) fn sink_error(error: wit::Error, report: &Report) -> SinkError {
+    let failure = |failure| guest_failure(failure, report);
     match error {
         wit::Error::Retryable(f) => SinkError::Retryable(failure(f)),
         wit::Error::Permanent(f) => SinkError::Permanent(failure(f)),
@@ -163,7 +165,7 @@ pub(crate) fn sink_error(error: wit::Error) -> SinkError {
 pub(crate) fn with_report(error: SinkError, report: &Report) -> SinkError {
     let mut error = match (error, report.permanent) {
         (SinkError::Retryable(failure) | SinkError::Unknown(failure), Some(code)) => {
-            SinkError::Permanent(host_failure(code, &failure.message))
+            SinkError::Permanent(host_failure(code, failure.message))
         }
         (error, _) => error,
     };
@@ -178,16 +180,16 @@ pub(crate) fn with_report(error: SinkError, report: &Report) -> SinkError {
     let Some(failure) = failure else {
         return error;
     };
-    failure.message = report.requests.responses().quote_in(&failure.message);
     if let Some(reason) = &report.reason {
+        let reason = cleaned(reason.clone());
         // The code that the guest was given adds nothing to the reason.
-        let code = failure.message.strip_prefix("denied: ");
-        if code.is_some_and(|code| !code.contains(' ')) {
-            failure.message.clear();
+        let text = failure.message.to_string();
+        let code = text.strip_prefix("denied: ");
+        failure.message = if code.is_some_and(|code| !code.contains(' ')) {
+            reason
         } else {
-            failure.message += "; ";
-        }
-        failure.message += &clean(reason, MESSAGE);
+            failure.message.clone().and(reason)
+        };
     }
     error
 }
@@ -197,7 +199,7 @@ pub(crate) fn checkpoint(text: Option<String>) -> Result<Option<String>, SinkErr
     match text {
         Some(text) if text.len() > MAX_BYTES => Err(SinkError::Permanent(host_failure(
             "contract",
-            &format!(
+            format!(
                 "the sink returned a checkpoint of {} bytes; the contract allows {MAX_BYTES}",
                 text.len()
             ),
@@ -206,7 +208,7 @@ pub(crate) fn checkpoint(text: Option<String>) -> Result<Option<String>, SinkErr
     }
 }
 
-fn failure(failure: wit::Failure) -> Failure {
+fn guest_failure(failure: wit::Failure, report: &Report) -> Failure {
     let code = clean(&failure.code, CODE);
     Failure {
         code: if code.is_empty() {
@@ -214,18 +216,23 @@ fn failure(failure: wit::Failure) -> Failure {
         } else {
             code
         },
-        message: clean(&failure.message, MESSAGE),
+        message: report.guest_message(&clean(&failure.message, MESSAGE)),
         retry_after_ms: failure.retry_after_ms,
     }
 }
 
 /// A failure that the host reports, and not the sink.
-pub(crate) fn host_failure(code: &str, message: &impl std::fmt::Display) -> Failure {
+pub(crate) fn host_failure(code: &str, message: impl Into<Message>) -> Failure {
     Failure {
         code: code.to_owned(),
-        message: clean(message, MESSAGE),
+        message: cleaned(message.into()),
         retry_after_ms: None,
     }
+}
+
+/// Sanitises a message of the host, which can quote names that the guest has chosen.
+fn cleaned(message: Message) -> Message {
+    message.map_text(|text| clean(text, MESSAGE))
 }
 
 pub(crate) fn guarantee(guarantee: exported::Guarantee) -> Guarantee {
@@ -249,27 +256,33 @@ mod tests {
 
     #[test]
     fn a_guests_texts_lose_control_characters_and_excess_length() {
-        let error = sink_error(wit::Error::Retryable(wit::Failure {
-            code: "rate\u{1b}[31m-limited".to_owned(),
-            message: "é".repeat(MESSAGE),
-            retry_after_ms: Some(7),
-        }));
+        let error = sink_error(
+            wit::Error::Retryable(wit::Failure {
+                code: "rate\u{1b}[31m-limited".to_owned(),
+                message: "é".repeat(MESSAGE),
+                retry_after_ms: Some(7),
+            }),
+            &Report::default(),
+        );
         let SinkError::Retryable(failure) = error else {
             panic!("{error:?}")
         };
         assert_eq!(failure.code, "rate[31m-limited");
-        assert!(failure.message.len() <= MESSAGE);
-        assert!(failure.message.starts_with("éé"));
+        assert!(failure.message.to_string().len() <= MESSAGE);
+        assert!(failure.message.to_string().starts_with("éé"));
         assert_eq!(failure.retry_after_ms, Some(7));
     }
 
     #[test]
     fn a_code_that_is_empty_gets_a_name() {
-        let SinkError::Permanent(failure) = sink_error(wit::Error::Permanent(wit::Failure {
-            code: "\n".to_owned(),
-            message: String::new(),
-            retry_after_ms: None,
-        })) else {
+        let SinkError::Permanent(failure) = sink_error(
+            wit::Error::Permanent(wit::Failure {
+                code: "\n".to_owned(),
+                message: String::new(),
+                retry_after_ms: None,
+            }),
+            &Report::default(),
+        ) else {
             panic!("permanent stays permanent")
         };
         assert_eq!(failure.code, "unnamed");

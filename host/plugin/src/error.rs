@@ -12,12 +12,12 @@ pub enum LoadError {
     #[error("cannot set up the WebAssembly engine: {0}")]
     Engine(String),
     /// The cache directory cannot be trusted: whoever can write to it can run code in the host.
-    #[error("cannot use the cache directory {path}: {reason}", path = path.display())]
+    #[error("{}", self.message())]
     CacheDirectory {
         /// The directory.
         path: PathBuf,
         /// What is wrong with it and what to do.
-        reason: String,
+        reason: Message,
     },
     /// The file cannot be read.
     #[error("cannot read {path}: {source}", path = path.display())]
@@ -88,12 +88,12 @@ pub enum LoadError {
         reason: String,
     },
     /// The file is a component, but damaged, cut short or refused by the engine.
-    #[error("{path} is not a valid component: {reason}", path = path.display())]
+    #[error("{}", self.message())]
     Invalid {
         /// The file.
         path: PathBuf,
         /// What the validator says.
-        reason: String,
+        reason: Message,
     },
     /// The component is valid, but does not export the sink interface.
     #[error("{path} is not a sink: it does not export `{missing}`", path = path.display())]
@@ -131,7 +131,6 @@ pub enum LoadError {
 
 impl LoadError {
     /// What is wrong, and what to do.
-    #[allow(clippy::disallowed_methods, reason = "a guest's text")]
     pub fn message(&self) -> Message {
         match self {
             Self::Limit {
@@ -177,12 +176,13 @@ impl LoadError {
                 some(imports)
             ))
             .advise_after("; ", remedy(imports)),
-            // The strings of these errors can end with advice, and can quote the component.
-            Self::CacheDirectory { .. }
-            | Self::Compiler { .. }
-            | Self::Invalid { .. }
-            | Self::Shape(_)
-            | Self::Describe(_) => Message::from_guest(&self.to_string()),
+            Self::CacheDirectory { path, reason } => reason.clone().after(format!(
+                "cannot use the cache directory {}: ",
+                path.display()
+            )),
+            Self::Invalid { path, reason } => reason
+                .clone()
+                .after(format!("{} is not a valid component: ", path.display())),
             other => Message::new(other),
         }
     }

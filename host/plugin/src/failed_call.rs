@@ -5,6 +5,7 @@ use std::fmt::Write as _;
 use std::sync::{Arc, Mutex};
 
 use mz_sink_core::batch::SinkError;
+use mz_sink_message::{Message, Part, text};
 use wasmtime::WasmBacktrace;
 
 use crate::host::{Responses, TargetResponse};
@@ -22,7 +23,7 @@ pub struct CallFailure {
     /// The code of its error.
     pub code: String,
     /// The message of its error.
-    pub message: String,
+    pub message: Message,
     /// The target's response that caused the failure.
     pub response: Option<TargetResponse>,
     /// The guest's exception and trace, and the stack of a trap.
@@ -32,7 +33,7 @@ pub struct CallFailure {
 /// Keeps the last failure of a sink.
 pub trait FailureRecorder: Send + Sync {
     /// Stores a failure, and returns the command that shows it; `None` if it could not be stored.
-    fn failed(&self, failure: CallFailure) -> Option<String>;
+    fn failed(&self, failure: CallFailure) -> Option<Part>;
 
     /// Notes that a call has succeeded. This must be cheap.
     fn succeeded(&self, call: &'static str);
@@ -112,21 +113,23 @@ impl Evidence {
             response,
             trace: (!trace.is_empty()).then(|| trace.join("\n")),
         });
-        let pointer = match (origin, command) {
-            (_, Some(command)) if has_row => format!("The key of the row is shown by `{command}`"),
-            (Some(origin), Some(command)) if has_response => {
-                format!("The response of {origin} is shown by `{command}`")
+        // Add a sentence: after a semicolon, the text would look like another statement of any SQL
+        // that the message suggests.
+        let message = failure.message.clone();
+        failure.message = match (origin, command) {
+            (_, Some(command)) if has_row => {
+                message.append_sentence("The key of the row is shown by {}", [command])
             }
-            (Some(origin), _) if !failure.message.contains(&origin) => {
-                format!("The request went to {origin}")
+            (Some(origin), Some(command)) if has_response => message
+                .append_sentence("The response of {} is shown by {}", [text(origin), command]),
+            (Some(origin), _) if !message.to_string().contains(&origin) => {
+                message.append_sentence("The request went to {}", [text(origin)])
             }
-            (_, Some(command)) if has_exception => format!("The trace is shown by `{command}`"),
+            (_, Some(command)) if has_exception => {
+                message.append_sentence("The trace is shown by {}", [command])
+            }
             _ => return,
         };
-        let message = failure.message.trim_end_matches(['.', ' ']);
-        // Use a full stop: after a semicolon, the pointer would look like another statement of any
-        // SQL that the message suggests.
-        failure.message = format!("{message}. {pointer}");
     }
 }
 
@@ -141,9 +144,9 @@ mod tests {
     struct Kept(Mutex<Vec<CallFailure>>);
 
     impl FailureRecorder for Kept {
-        fn failed(&self, failure: CallFailure) -> Option<String> {
+        fn failed(&self, failure: CallFailure) -> Option<Part> {
             self.0.lock().expect("no panic").push(failure);
-            Some("show".into())
+            Some(text("`show`"))
         }
 
         fn succeeded(&self, _: &'static str) {}
@@ -169,7 +172,9 @@ mod tests {
         let mut error = failure("it failed.");
         evidence.record(&kept, "write", &mut error);
         let expected = "it failed. The response of http://h is shown by `show`";
-        assert_eq!(error, failure(expected));
+        assert!(
+            matches!(error, SinkError::Trapped(failure) if failure.message.to_string() == expected)
+        );
         Evidence::default().record(&kept, "write", &mut SinkError::Conflict(None));
         let kept = kept.0.lock().expect("no panic");
         assert_eq!(kept.len(), 1);

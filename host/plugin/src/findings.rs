@@ -6,11 +6,11 @@
 use std::sync::{Arc, Mutex};
 
 use mz_sink_core::batch::SinkError;
+use mz_sink_message::{Message, command};
 use tokio::time::Instant;
 
 use crate::bindings::materialize::sink::log::Level;
-use crate::host::{Account, Responses};
-use crate::log::TEXT;
+use crate::host::Account;
 use crate::mutex::lock;
 use crate::text::clean;
 
@@ -38,7 +38,7 @@ pub struct SinkFinding {
     /// Whether the problem stops the sink.
     pub is_error: bool,
     /// The problem and its remedy, in the guest's words.
-    pub text: String,
+    pub message: Message,
     /// Statements that fix the problem without changing the user's data.
     pub sql: Option<String>,
     /// Whether the user sees the text elsewhere: in the log, or as the error of a call.
@@ -76,23 +76,16 @@ struct Lists {
 pub(crate) struct FindingLog(Arc<Mutex<Lists>>);
 
 impl FindingLog {
-    pub(crate) fn add(
-        &self,
-        level: Level,
-        message: &str,
-        sql: &str,
-        responses: Option<&Responses>,
-    ) {
+    pub(crate) fn add(&self, level: Level, message: impl FnOnce() -> Message, sql: &str) {
         let mut lists = lock(&self.0);
         if lists.pending.len() == MAX_FINDINGS {
             return;
         }
-        let text = clean(message, TEXT);
         // A statement that was cut could do something else, and psql runs commands after a backslash.
         let is_usable = !sql.is_empty() && clean(sql, MAX_SQL_BYTES) == sql && !sql.contains('\\');
         lists.pending.push(SinkFinding {
             is_error: matches!(level, Level::Error),
-            text: responses.map_or(text.clone(), |responses| responses.quote_in(&text)),
+            message: message(),
             sql: is_usable.then(|| sql.to_owned()),
             is_shown: false,
         });
@@ -143,7 +136,7 @@ impl FindingLog {
             earlier = std::mem::take(current);
         }
         for mut finding in found {
-            let is_same = |other: &SinkFinding| other.text == finding.text;
+            let is_same = |other: &SinkFinding| other.message == finding.message;
             if current.len() < MAX_FINDINGS && !current.iter().any(is_same) {
                 let is_logged =
                     |other: &SinkFinding| !other.is_error && other.is_shown && is_same(other);
@@ -152,8 +145,9 @@ impl FindingLog {
             }
         }
         if let Some(SinkError::Permanent(failure)) = error {
+            let shown = failure.message.to_string();
             for finding in current {
-                finding.is_shown |= failure.message.starts_with(&finding.text);
+                finding.is_shown |= shown.starts_with(&finding.message.to_string());
             }
         }
     }
@@ -198,10 +192,11 @@ impl SinkFindings {
             .into_iter()
             .filter(|finding| finding.is_error && finding.sql.is_some());
         if let count @ 2.. = fixes.count() {
-            let text = format!(
-                "one SQL script fixes {count} errors; to print it, run `mz-wasm-sink check`"
-            );
-            self.0.log().emit(Instant::now(), Level::Error, &text, &[]);
+            let message = Message::new(format!("one SQL script fixes {count} errors"))
+                .advise_with("to print it, run {}", [command("check")]);
+            self.0
+                .log()
+                .emit(Instant::now(), Level::Error, || message, &[]);
         }
     }
 
@@ -213,7 +208,9 @@ impl SinkFindings {
                 } else {
                     Level::Warn
                 };
-                self.0.log().emit(Instant::now(), level, &finding.text, &[]);
+                self.0
+                    .log()
+                    .emit(Instant::now(), level, || finding.message.clone(), &[]);
             }
         }
     }
@@ -226,9 +223,9 @@ mod tests {
 
     fn open(log: &FindingLog, errors: &[(&str, &str)]) -> Vec<SinkFinding> {
         for (text, sql) in errors {
-            log.add(Level::Error, text, sql, None);
+            log.add(Level::Error, || Message::new(text), sql);
         }
-        let first = errors.first().map(|(text, _)| host_failure("code", text));
+        let first = errors.first().map(|(text, _)| host_failure("code", *text));
         log.end_call(true, first.map(SinkError::Permanent).as_ref());
         lock(&log.0).current.clone()
     }

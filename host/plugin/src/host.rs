@@ -1,13 +1,13 @@
 //! Per-instance accounting that the sandbox shares with capabilities.
 
 mod account;
-mod copied_passages;
 mod handles;
 mod reporter;
 mod requests;
 mod responses;
 mod wasi_table;
 
+use mz_sink_message::Message;
 use wasmtime::component::ResourceTable;
 
 use crate::budget::{Budget, Held, Permit};
@@ -16,7 +16,6 @@ use crate::limits::{Exceeded, Limit, Limits};
 
 pub(crate) use account::Account;
 pub use account::Counts;
-pub use copied_passages::quote_responses;
 use handles::Handles;
 pub(crate) use reporter::Report;
 pub use reporter::Reporter;
@@ -102,7 +101,7 @@ impl HostState {
     }
 
     /// Reports a denial to the operator. The guest does not see `message`.
-    pub fn deny(&mut self, code: &str, message: String) {
+    pub fn deny(&mut self, code: &str, message: Message) {
         self.reporter.deny(code, message);
     }
 

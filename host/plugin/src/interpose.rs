@@ -10,6 +10,8 @@
 use std::pin::Pin;
 use std::sync::Arc;
 
+use mz_sink_message::Message;
+
 use crate::Hazard;
 
 /// A future with which an interposer delays a call. If it never completes, the call never returns.
@@ -95,7 +97,7 @@ pub trait Interposer: Send + Sync + 'static {
 
     /// Called when the sink asks for something that is not granted. The text is for the operator, and
     /// says what to do.
-    fn denied(&self, _text: &str) {}
+    fn denied(&self, _message: &Message) {}
 
     /// The headers and body of the response that [`FaultAction::Status`] injects.
     fn response_body(

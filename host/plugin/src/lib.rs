@@ -57,9 +57,7 @@ pub use error::LoadError;
 pub use failed_call::{CallFailure, FailureRecorder};
 pub use findings::{SinkFinding, SinkFindings, Suspicion};
 pub use host::{Counts, HostState, Reporter, Weigher};
-pub use host::{
-    Hazard, OpenRequest, RequestId, ResponseHead, Responses, TargetResponse, quote_responses,
-};
+pub use host::{Hazard, OpenRequest, RequestId, ResponseHead, Responses, TargetResponse};
 pub use limits::{Exceeded, Limit, Limits, Usage};
 pub use registry::{CapabilityRegistry, Registration};
 pub use sink::{Page, PluginOptions, PluginSink};

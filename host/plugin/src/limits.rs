@@ -3,6 +3,8 @@
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
+use mz_sink_message::{Message, quoted_setting, text};
+
 use crate::gate::Gate;
 use crate::throttling::Throttling;
 use crate::traffic::Traffic;
@@ -201,14 +203,7 @@ impl Limit {
 
 /// The error when a sink exceeds a limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error(
-    "{}: {} requested, but `limits.{}` allows {}; {}",
-    .limit.about().2,
-    .limit.shown(*.wanted),
-    .limit.setting(),
-    .limit.shown(*.allowed),
-    .limit.about().3
-)]
+#[error("{}", self.message())]
 pub struct Exceeded {
     /// The limit.
     pub limit: Limit,
@@ -216,6 +211,20 @@ pub struct Exceeded {
     pub wanted: u64,
     /// The limit's value, in the same unit.
     pub allowed: u64,
+}
+
+impl Exceeded {
+    /// Returns the problem and its remedy.
+    pub fn message(&self) -> Message {
+        let (setting, _, what, remedy) = self.limit.about();
+        let parts = [
+            text(what),
+            text(self.limit.shown(self.wanted)),
+            quoted_setting(&format!("limits.{setting}")),
+            text(self.limit.shown(self.allowed)),
+        ];
+        Message::with("{}: {} requested, but {} allows {}", parts).advise(remedy)
+    }
 }
 
 /// The peak amount of each limit that a sink has used or requested since it was created.

@@ -13,6 +13,10 @@ use crate::text::clean;
 /// The longest message, and the longest list of fields, in bytes.
 pub(crate) const TEXT: usize = 2 << 10;
 
+/// The field that holds the remedy of a log line. In a line without a message, it holds the remedy
+/// of the error that the call is about to return.
+pub(crate) const REMEDY: &str = "mz:remedy";
+
 /// About how many bytes a line has in addition to the guest's text: time, level, names.
 const FRAME: u64 = 100;
 
@@ -56,36 +60,28 @@ impl GuestLog {
         self.bytes.allowed = bytes_per_day;
     }
 
-    #[allow(clippy::disallowed_methods, reason = "a guest's text")]
     pub(crate) fn emit(
         &mut self,
         now: Instant,
         level: Level,
-        message: &str,
+        message: impl FnOnce() -> Message,
         fields: &[(String, String)],
     ) {
         // This comes before the text is processed, so that a dropped line costs almost nothing.
         if !self.has_room(now) {
             return;
         }
-        let message = clean(message, TEXT);
+        let message = message();
         let fields = join(fields);
-        self.count(message.len() + fields.as_ref().map_or(0, String::len));
+        self.count(message.to_string().len() + fields.as_ref().map_or(0, String::len));
         let sink = self.sink.as_str();
         match level {
             Level::Trace => tracing::trace!(target: "sink", sink, fields, "{message}"),
             Level::Debug => tracing::debug!(target: "sink", sink, fields, "{message}"),
-            Level::Info => {
-                let message = Message::from_guest(&message);
-                tracing::info!(target: "sink", message = message.logged(), sink, fields);
-            }
-            Level::Warn => {
-                let message = Message::from_guest(&message);
-                tracing::warn!(target: "sink", message = message.logged(), sink, fields);
-            }
+            Level::Info => tracing::info!(target: "sink", message = message.logged(), sink, fields),
+            Level::Warn => tracing::warn!(target: "sink", message = message.logged(), sink, fields),
             Level::Error => {
-                let message = Message::from_guest(&message);
-                tracing::error!(target: "sink", message = message.logged(), sink, fields);
+                tracing::error!(target: "sink", message = message.logged(), sink, fields)
             }
         }
         self.tell_dropped(now);
@@ -93,7 +89,7 @@ impl GuestLog {
 
     /// Logs a denial for the operator. It counts against the sink's log quotas, because the sink
     /// controls how often denials happen.
-    pub(crate) fn denied(&mut self, now: Instant, code: &str, message: &str) {
+    pub(crate) fn denied(&mut self, now: Instant, code: &str, message: &Message) {
         if !self.has_room(now) {
             return;
         }
@@ -191,7 +187,7 @@ impl Allowance {
 /// `name=value` pairs in one text; `None` when there are none.
 fn join(fields: &[(String, String)]) -> Option<String> {
     let mut out = String::new();
-    for (name, value) in fields {
+    for (name, value) in fields.iter().filter(|(name, _)| name != REMEDY) {
         if out.len() >= TEXT {
             break;
         }
@@ -229,7 +225,7 @@ mod tests {
     }
 
     fn emit(log: &mut GuestLog, now: Instant, message: &str) {
-        log.emit(now, Level::Info, message, &[]);
+        log.emit(now, Level::Info, || message.into(), &[]);
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use futures::future::BoxFuture;
 use mz_sink_config::{Config, ConfigError};
-use mz_sink_preflight::{Finding, Level};
+use mz_sink_message::{Finding, Level, Message};
 use wasmtime::component::Linker;
 
 use crate::capability::{Capabilities, Capability, SetupError};
@@ -52,7 +52,8 @@ impl CapabilityRegistry {
     pub fn check_sections(self, config: &Config) -> Result<(), ConfigError> {
         for name in config.capability_names() {
             if !self.0.iter().any(|entry| entry.section == Some(name)) {
-                let message = "unknown section; correct its name or remove it";
+                let message =
+                    Message::new("unknown section").advise("correct its name or remove it");
                 return Err(config.wrong(&format!("capabilities.{name}"), message));
             }
         }
@@ -99,10 +100,10 @@ fn check_grant<C: Capability>(config: &Config, imports: &[String]) -> Option<Fin
     let is_deliberate = provided.any(|import| !import.starts_with("wasi:"));
     let granted = C::granted(config);
     Some(match (is_imported, granted.is_empty()) {
-        (true, true) if is_deliberate => Finding::bad("grants", "", Level::Error, C::NOT_GRANTED),
-        (true, true) => Finding::bad("grants", "", Level::Warning, C::NOT_GRANTED),
+        (true, true) if is_deliberate => Finding::new("grants", "", Level::Error, C::not_granted()),
+        (true, true) => Finding::new("grants", "", Level::Warning, C::not_granted()),
         (true, false) => Finding::ok("grants", "", format!("{}: {}", C::NAME, granted.join(", "))),
-        (false, false) => Finding::bad("grants", "", Level::Warning, C::NOT_IMPORTED),
+        (false, false) => Finding::new("grants", "", Level::Warning, C::not_imported()),
         (false, true) => return None,
     })
 }

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use mz_sink_core::batch::{BatchRows, SinkError};
 use mz_sink_core::declared::Declaration;
 use mz_sink_core::types::{Envelope, Frontier, View};
+use mz_sink_message::{Message, quoted_setting};
 use wasmtime_wasi::I32Exit;
 
 use crate::bindings::exports::materialize::sink::sink::Context;
@@ -384,7 +385,7 @@ impl PluginSink {
         let mut instance = self.instance.take().ok_or_else(|| {
             SinkError::Trapped(host_failure(
                 "not-open",
-                &"the sink has no instance; open it first",
+                Message::new("the sink has no instance").advise("open it first"),
             ))
         })?;
         let clocks = instance.store.data_mut().begin_call();
@@ -407,7 +408,7 @@ fn stopped(error: wasmtime::Error) -> SinkError {
     let account = clean(&format_args!("{error:?}"), TRAP);
     tracing::debug!(target: "sink", error = account, "the instance was dropped");
     if let Some(exceeded) = error.downcast_ref::<Exceeded>() {
-        let failure = host_failure(&exceeded.limit.code(), exceeded);
+        let failure = host_failure(&exceeded.limit.code(), exceeded.message());
         return match exceeded.limit {
             // A retry may be faster.
             Limit::Cpu | Limit::Idle | Limit::Call => SinkError::Trapped(failure),
@@ -416,12 +417,14 @@ fn stopped(error: wasmtime::Error) -> SinkError {
     }
     if let Some(I32Exit(status)) = error.downcast_ref() {
         let message = format!("the sink called `exit` with status {status}");
-        return SinkError::Trapped(host_failure("trap", &message));
+        return SinkError::Trapped(host_failure("trap", message));
     }
     match error.downcast_ref::<Stop>() {
-        Some(stop @ Stop::Contract(_)) => SinkError::Trapped(host_failure("contract", stop)),
-        Some(stop @ Stop::Script(_)) => SinkError::Trapped(host_failure("trap", stop)),
-        Some(stop @ Stop::NotKept(_)) => SinkError::Limit(host_failure("dead-letter", stop)),
+        Some(stop @ Stop::Contract(_)) => {
+            SinkError::Trapped(host_failure("contract", stop.to_string()))
+        }
+        Some(stop @ Stop::Script(_)) => SinkError::Trapped(host_failure("trap", stop.to_string())),
+        Some(Stop::NotKept(why)) => SinkError::Limit(host_failure("dead-letter", why.clone())),
         None => of_engine(error.root_cause()),
     }
 }
@@ -433,16 +436,25 @@ fn of_engine(cause: &(dyn std::error::Error + 'static)) -> SinkError {
     if text.starts_with("too much data is being copied") {
         return SinkError::Limit(host_failure(
             &Limit::HttpRequest.code(),
-            &"the sink passed more data in one call than twice `limits.http_request`, or half of \
-              `limits.host_memory`; have it send less at a time, or raise those limits",
+            Message::with(
+                "the sink passed more data in one call than twice {}, or half of {}",
+                [
+                    quoted_setting("limits.http_request"),
+                    quoted_setting("limits.host_memory"),
+                ],
+            )
+            .advise("have it send less at a time, or raise those limits"),
         ));
     }
     if text.contains("store handle limit exceeded") {
         return SinkError::Limit(host_failure(
             &Limit::Handles.code(),
-            &"the sink holds more resources than `limits.handles` allows; have it drop them after \
-              use, or raise it",
+            Message::with(
+                "the sink holds more resources than {} allows",
+                [quoted_setting("limits.handles")],
+            )
+            .advise("have it drop them after use, or raise it"),
         ));
     }
-    SinkError::Trapped(host_failure("trap", &text))
+    SinkError::Trapped(host_failure("trap", text))
 }

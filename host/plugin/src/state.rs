@@ -23,6 +23,7 @@ mod wasi_context;
 use std::sync::Arc;
 
 use mz_sink_core::json::RowWriter;
+use mz_sink_message::Message;
 use wasmtime_wasi::{WasiCtxView, WasiView};
 
 use crate::bindings::materialize::sink::types;
@@ -45,7 +46,7 @@ pub(crate) enum Stop {
     Contract(String),
     /// A rejected row could not be stored as a dead letter, so continuing would lose it.
     #[error("{0}")]
-    NotKept(String),
+    NotKept(Message),
     #[error("the script failed while it was loading: {0}")]
     Script(String),
 }

@@ -3,6 +3,8 @@
 use std::io;
 use std::path::PathBuf;
 
+use mz_sink_message::Message;
+
 use crate::language::Language;
 
 /// Why a project cannot be made or built, and what to do about it.
@@ -20,13 +22,10 @@ pub enum Error {
         reason: &'static str,
     },
     /// The language's SDK has only the full interface.
-    #[error(
-        "the template for {0} has only the full interface; remove --events, or choose rust, \
-         javascript, typescript or python"
-    )]
+    #[error("{}", self.message())]
     NoShortForm(Language),
     /// The folder for a new project is in use.
-    #[error("{folder} exists and is not empty; choose another name, or empty it", folder = folder.display())]
+    #[error("{}", self.message())]
     NotEmpty {
         /// The folder, or a file in its place.
         folder: PathBuf,
@@ -40,9 +39,7 @@ pub enum Error {
         source: io::Error,
     },
     /// The folder holds no project.
-    #[error("{folder} has no Cargo.toml, package.json, pyproject.toml, go.mod, compile_flags.txt \
-             or build.sh; specify a sink's project directory, or create one with `mz-wasm-sink \
-             new`", folder = folder.display())]
+    #[error("{}", self.message())]
     NoProject {
         /// The folder.
         folder: PathBuf,
@@ -56,7 +53,7 @@ pub enum Error {
         reason: String,
     },
     /// A program that the build needs is not on this machine.
-    #[error("{tool} is missing: {remedy}")]
+    #[error("{}", self.message())]
     MissingTool {
         /// What it is.
         tool: &'static str,
@@ -64,7 +61,7 @@ pub enum Error {
         remedy: &'static str,
     },
     /// A program is there, but too old for the build.
-    #[error("{tool} {found} is too old; install {needed} or newer")]
+    #[error("{}", self.message())]
     OldTool {
         /// What it is.
         tool: &'static str,
@@ -74,7 +71,7 @@ pub enum Error {
         needed: &'static str,
     },
     /// What the project depends on is not in its folder.
-    #[error("the dependencies of {folder} are not installed; run `{command}` there", folder = folder.display())]
+    #[error("{}", self.message())]
     NotInstalled {
         /// The project.
         folder: PathBuf,
@@ -82,7 +79,7 @@ pub enum Error {
         command: &'static str,
     },
     /// The language's tool failed. It has written the reason to standard error.
-    #[error("{tool} could not build the sink; see its output above")]
+    #[error("{}", self.message())]
     Failed {
         /// The tool.
         tool: &'static str,
@@ -93,6 +90,43 @@ pub enum Error {
 }
 
 impl Error {
+    /// Returns the problem and its remedy.
+    pub fn message(&self) -> Message {
+        match self {
+            Self::NoShortForm(value) => Message::new(format!(
+                "the template for {value} has only the full interface"
+            ))
+            .advise("remove --events, or choose rust, javascript, typescript or python"),
+            Self::NotEmpty { folder } => {
+                Message::new(format!("{} exists and is not empty", folder.display()))
+                    .advise("choose another name, or empty it")
+            }
+            Self::NoProject { folder } => Message::new(format!(
+                "{} has no Cargo.toml, package.json, pyproject.toml, go.mod, \
+                     compile_flags.txt or build.sh",
+                folder.display()
+            ))
+            .advise("specify a sink's project directory, or create one with `mz-wasm-sink new`"),
+            Self::MissingTool { tool, remedy } => {
+                Message::new(format!("{tool} is missing")).advise(remedy)
+            }
+            Self::OldTool {
+                tool,
+                found,
+                needed,
+            } => Message::new(format!("{tool} {found} is too old"))
+                .advise(format!("install {needed} or newer")),
+            Self::NotInstalled { folder, command } => Message::new(format!(
+                "the dependencies of {} are not installed",
+                folder.display()
+            ))
+            .advise(format!("run `{command}` there")),
+            Self::Failed { tool } => Message::new(format!("{tool} could not build the sink"))
+                .advise("see its output above"),
+            other => Message::new(other),
+        }
+    }
+
     pub(crate) fn file(path: impl Into<PathBuf>) -> impl FnOnce(io::Error) -> Self {
         let path = path.into();
         move |source| Self::File { path, source }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mz_sink_connect::tls::{CaFile, client_config, system_roots, system_verifier};
+use mz_sink_message::Message;
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 use reqwest::header::{ACCEPT, AUTHORIZATION, HeaderValue, LOCATION};
 use reqwest::{Response, StatusCode, redirect};
@@ -54,7 +55,7 @@ impl Client {
             name if name == DOCKER_HUB[0] => DOCKER_HUB[1],
             other => other,
         };
-        let setup = |error: &dyn std::fmt::Display| FetchError::Setup(error.to_string());
+        let setup = |error: &dyn std::fmt::Display| FetchError::Setup(Message::new(error));
         let registry = Url::parse(&format!("https://{host}/")).map_err(|error| setup(&error))?;
         let mut builder = reqwest::Client::builder().no_proxy();
         if let Some(Proxy { url, applies_to }) = proxy.clone() {
@@ -98,7 +99,7 @@ impl Client {
     pub async fn get(&mut self, part: &str) -> Result<Response, FetchError> {
         let path = format!("v2/{}/{part}", self.repository);
         let url = self.registry.join(&path);
-        let url = url.map_err(|error| FetchError::Setup(error.to_string()))?;
+        let url = url.map_err(|error| FetchError::Setup(Message::new(error)))?;
         let mut response = self.send(url.clone()).await?;
         if response.status() == StatusCode::UNAUTHORIZED && self.authorization.is_none() {
             let method = access::auth_method(response.headers(), &self.repository);
@@ -192,7 +193,7 @@ impl Client {
         Err(FetchError::Elsewhere {
             server: self.server.clone(),
             place: place(&url).to_owned(),
-            reason: format!("after {REDIRECTS} redirects; try again later"),
+            reason: Message::new(format!("after {REDIRECTS} redirects")).advise("try again later"),
         })
     }
 
@@ -203,7 +204,7 @@ impl Client {
             Some(login) => {
                 let read = login.password.clone();
                 let read = tokio::task::spawn_blocking(move || read()).await;
-                let password = read.map_err(|error| FetchError::Password(error.to_string()))?;
+                let password = read.map_err(|error| FetchError::Password(Message::new(error)))?;
                 Some((&login.username, password.map_err(FetchError::Password)?))
             }
         };
@@ -218,7 +219,7 @@ impl Client {
                 // The library makes the header, and is not used to send it.
                 let request = self.http.get(self.registry.clone());
                 let request = request.basic_auth(username, Some(password)).build();
-                let request = request.map_err(|error| FetchError::Setup(error.to_string()))?;
+                let request = request.map_err(|error| FetchError::Setup(Message::new(error)))?;
                 self.authorization = request.headers().get(AUTHORIZATION).cloned();
                 return Ok(());
             }
@@ -265,7 +266,8 @@ impl Client {
             return Err(FetchError::Elsewhere {
                 server: self.server.clone(),
                 place: place.to_owned(),
-                reason: "without encryption; the registry's operator must fix that".to_owned(),
+                reason: Message::new("without encryption")
+                    .advise("the registry's operator must fix that"),
             });
         }
         // Names are checked when they are resolved.
@@ -293,10 +295,8 @@ impl Client {
         FetchError::Elsewhere {
             server: self.server.clone(),
             place: place.to_owned(),
-            reason: format!(
-                "at {address}, which is not a public address; if that is expected, add it to \
-                 `private` of this registry"
-            ),
+            reason: Message::new(format!("at {address}, which is not a public address"))
+                .advise("if that is expected, add it to `private` of this registry"),
         }
     }
 
@@ -370,7 +370,9 @@ impl Resolve for Names {
 /// When the file cannot be used.
 pub fn tls(file: Option<&Path>) -> Result<ClientConfig, FetchError> {
     let file = file.map(CaFile::open).transpose();
-    let file = file.map_err(|error| FetchError::Setup(format!("{error}; check certificates")))?;
+    let file =
+        file.map_err(|error| FetchError::Setup(Message::new(error).advise("check certificates")))?;
     let verifier = system_verifier(Arc::new(system_roots()), file);
-    client_config(DEFAULT_VERSIONS, verifier).map_err(|error| FetchError::Setup(error.to_string()))
+    client_config(DEFAULT_VERSIONS, verifier)
+        .map_err(|error| FetchError::Setup(Message::new(error)))
 }

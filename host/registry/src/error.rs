@@ -4,19 +4,21 @@ use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use mz_sink_message::{Message, quoted_setting, setting, text};
+
 /// Why a component cannot be fetched. The text never has what a server has said, because a server
 /// can repeat a password.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum FetchError {
     /// The HTTP client cannot be made.
-    #[error("the registry client cannot be set up: {0}")]
-    Setup(String),
+    #[error("{}", self.message())]
+    Setup(Message),
     /// The password cannot be read.
-    #[error("{0}")]
-    Password(String),
+    #[error("{}", self.message())]
+    Password(Message),
     /// The folder of fetched components cannot be used.
-    #[error("{path} cannot be written: {source}; check the permissions and the free disk space", path = path.display())]
+    #[error("{}", self.message())]
     Folder {
         /// The file or folder.
         path: PathBuf,
@@ -32,10 +34,7 @@ pub enum FetchError {
         reason: String,
     },
     /// It takes too long.
-    #[error(
-        "{server} did not deliver the component within {limit:?}; try again later, or raise \
-         limits.component.fetch_timeout"
-    )]
+    #[error("{}", self.message())]
     Late {
         /// The registry.
         server: String,
@@ -43,7 +42,7 @@ pub enum FetchError {
         limit: Duration,
     },
     /// The registry wants a password, or another one.
-    #[error("{server} denied access to {repository} (status {status}); {remedy}")]
+    #[error("{}", self.message())]
     Refused {
         /// The registry, or its login service.
         server: String,
@@ -55,7 +54,7 @@ pub enum FetchError {
         remedy: &'static str,
     },
     /// It is not there.
-    #[error("{server} does not have {what}; check the name and the digest")]
+    #[error("{}", self.message())]
     Missing {
         /// The registry.
         server: String,
@@ -63,7 +62,7 @@ pub enum FetchError {
         what: String,
     },
     /// Another status than those that are expected.
-    #[error("{server} responded with status {status}; {}", status_advice(*.status))]
+    #[error("{}", self.message())]
     Status {
         /// The server.
         server: String,
@@ -71,20 +70,17 @@ pub enum FetchError {
         status: u16,
     },
     /// The registry leads to a place that is not allowed.
-    #[error("{server} redirects to {place}, {reason}")]
+    #[error("{}", self.message())]
     Elsewhere {
         /// The registry.
         server: String,
         /// The host.
         place: String,
         /// Why it is not allowed, and what to do.
-        reason: String,
+        reason: Message,
     },
     /// Something has another digest than it should have.
-    #[error(
-        "{server} sent content that does not match {what}: it has the digest {found}; do not use \
-         this registry until you know why"
-    )]
+    #[error("{}", self.message())]
     Digest {
         /// The server.
         server: String,
@@ -94,18 +90,15 @@ pub enum FetchError {
         found: String,
     },
     /// The digest leads to something that is not one component.
-    #[error("{digest} is not a component: {reason}")]
+    #[error("{}", self.message())]
     NotAComponent {
         /// The digest in the name.
         digest: String,
         /// What it is, and what to do.
-        reason: String,
+        reason: Message,
     },
     /// The component is too large.
-    #[error(
-        "the component has {size} bytes, but `limits.component.size` allows {allowed}; raise it \
-         if you trust the component"
-    )]
+    #[error("{}", self.message())]
     TooLarge {
         /// What the manifest says.
         size: u64,
@@ -123,10 +116,7 @@ pub enum FetchError {
         allowed: u64,
     },
     /// No signature is right.
-    #[error(
-        "{digest} is not signed with the key of this registry: {reason}; sign it with `cosign \
-         sign --key`, or remove public_key if you trust everyone with push access"
-    )]
+    #[error("{}", self.message())]
     Unsigned {
         /// The digest in the name.
         digest: String,
@@ -135,10 +125,84 @@ pub enum FetchError {
     },
 }
 
-fn status_advice(status: u16) -> &'static str {
-    match status {
-        407 => "check username and password_secret in [grants.proxy]",
-        _ => "try again later",
+impl FetchError {
+    /// Returns the problem and its remedy.
+    pub fn message(&self) -> Message {
+        match self {
+            Self::Setup(reason) => reason
+                .clone()
+                .after("the registry client cannot be set up: "),
+            Self::Password(reason) => reason.clone(),
+            Self::Folder { path, source } => {
+                Message::new(format!("{} cannot be written: {source}", path.display()))
+                    .advise("check the permissions and the free disk space")
+            }
+            Self::Late { server, limit } => Message::new(format!(
+                "{server} did not deliver the component within {limit:?}"
+            ))
+            .advise_with(
+                "try again later, or raise {}",
+                [setting("limits.component.fetch_timeout")],
+            ),
+            Self::Refused {
+                server,
+                repository,
+                status,
+                remedy,
+            } => Message::new(format!(
+                "{server} denied access to {repository} (status {status})"
+            ))
+            .advise(remedy),
+            Self::Missing { server, what } => {
+                Message::new(format!("{server} does not have {what}"))
+                    .advise("check the name and the digest")
+            }
+            Self::Status { server, status } => {
+                let message = Message::new(format!("{server} responded with status {status}"));
+                match status {
+                    407 => message.advise_with(
+                        "check username and password_secret in [{}]",
+                        [setting("grants.proxy")],
+                    ),
+                    _ => message.advise("try again later"),
+                }
+            }
+            Self::Elsewhere {
+                server,
+                place,
+                reason,
+            } => reason
+                .clone()
+                .after(format!("{server} redirects to {place}, ")),
+            Self::Digest {
+                server,
+                what,
+                found,
+            } => Message::new(format!(
+                "{server} sent content that does not match {what}: it has the digest {found}"
+            ))
+            .advise("do not use this registry until you know why"),
+            Self::NotAComponent { digest, reason } => reason
+                .clone()
+                .after(format!("{digest} is not a component: ")),
+            Self::TooLarge { size, allowed } => Message::with(
+                "the component has {} bytes, but {} allows {}",
+                [
+                    text(size),
+                    quoted_setting("limits.component.size"),
+                    text(allowed),
+                ],
+            )
+            .advise("raise it if you trust the component"),
+            Self::Unsigned { digest, reason } => Message::new(format!(
+                "{digest} is not signed with the key of this registry: {reason}"
+            ))
+            .advise(
+                "sign it with `cosign sign --key`, or remove public_key if you trust everyone \
+                 with push access",
+            ),
+            other => Message::new(other),
+        }
     }
 }
 

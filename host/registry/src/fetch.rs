@@ -2,6 +2,8 @@
 
 use std::path::PathBuf;
 
+use mz_sink_message::Message;
+
 use crate::client::Client;
 use crate::error::FetchError;
 use crate::folder::{self, Folder, Kind};
@@ -246,5 +248,5 @@ async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, FetchError> {
     let done = tokio::task::spawn_blocking(work).await;
-    done.map_err(|error| FetchError::Setup(error.to_string()))
+    done.map_err(|error| FetchError::Setup(Message::new(error)))
 }

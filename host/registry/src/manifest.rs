@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use mz_sink_message::Message;
 use serde::Deserialize;
 
 use crate::error::FetchError;
@@ -59,10 +60,8 @@ impl Manifest {
     pub fn read(bytes: &[u8], digest: &str) -> Result<Self, FetchError> {
         serde_json::from_slice(bytes).map_err(|_| FetchError::NotAComponent {
             digest: digest.to_owned(),
-            reason:
-                "it does not refer to a manifest; use the digest that the registry shows for the \
-                     component's name"
-                    .to_owned(),
+            reason: Message::new("it does not refer to a manifest")
+                .advise("use the digest that the registry shows for the component's name"),
         })
     }
 
@@ -71,13 +70,13 @@ impl Manifest {
     /// # Errors
     /// When there is none, or more than one.
     pub fn component(&self, digest: &str) -> Result<&Part, FetchError> {
-        let not = |reason: String| FetchError::NotAComponent {
+        let not = |reason: Message| FetchError::NotAComponent {
             digest: digest.to_owned(),
             reason,
         };
         if !self.manifests.is_empty() {
-            let text = "it is a list of several images; use the digest of the component's own \
-                        manifest";
+            let text = Message::new("it is a list of several images")
+                .advise("use the digest of the component's own manifest");
             return Err(not(text.to_owned()));
         }
         let is_typed = |layer: &Part| layer.media_type == COMPONENT;
@@ -95,11 +94,14 @@ impl Manifest {
             (None, _) => {
                 let types = self.layers.iter().take(SHOWN);
                 let types: Vec<_> = types.map(|layer| shown(&layer.media_type)).collect();
-                Err(not(format!(
-                    "it has layers of the types [{}]; push it as {COMPONENT}, with `wkg oci push` \
-                     or `oras push NAME:TAG sink.wasm:{COMPONENT}`",
+                Err(not(Message::new(format!(
+                    "it has layers of the types [{}]",
                     types.join(", ")
-                )))
+                ))
+                .advise(format!(
+                    "push it as {COMPONENT}, with `wkg oci push` or \
+                     `oras push NAME:TAG sink.wasm:{COMPONENT}`"
+                ))))
             }
         }
     }

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use mz_sink_message::Message;
 use url::{Host, Url};
 
 use crate::signature::PublicKey;
@@ -54,5 +55,5 @@ pub struct Login {
     /// The name.
     pub username: String,
     /// Reads the password. It is called only if the registry asks for it, and may block.
-    pub password: Arc<dyn Fn() -> Result<String, String> + Send + Sync>,
+    pub password: Arc<dyn Fn() -> Result<String, Message> + Send + Sync>,
 }

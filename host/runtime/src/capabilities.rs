@@ -42,7 +42,7 @@ pub(crate) fn log_warnings(config: &Config) -> JoinSet<()> {
     let config = config.clone();
     task.spawn(async move {
         for warning in mz_sink_redis::eviction_warnings(&config).await {
-            tracing::warn!(sink_id = %config.sink_id, "{}", one_line(&warning));
+            tracing::warn!(sink_id = %config.sink_id, message = warning.map_text(one_line).logged());
         }
     });
     task

@@ -169,13 +169,13 @@ async fn update_with(
         SteerFailure::Session(cause) => session_failure(cause),
         SteerFailure::Steer(SteerError::Refused(cause)) => session_failure(&cause.clone().into()),
         SteerFailure::Steer(SteerError::NeedsAllViews(_)) => {
-            Failure::failed_with("component-changed", error.message())
+            Failure::failed("component-changed", error.message())
         }
         SteerFailure::Steer(SteerError::NothingCommitted) => {
-            Failure::failed_with("checkpoint", error.message()).advise("start the sink")
+            Failure::failed("checkpoint", error.message()).advise("start the sink")
         }
         SteerFailure::Write(cause) => write_failure(cause),
-        _ => Failure::failed_with("checkpoint", error.message()),
+        _ => Failure::failed("checkpoint", error.message()),
     })
 }
 
@@ -240,7 +240,7 @@ pub fn session_failure(error: &SessionError) -> Failure {
 pub fn write_failure(error: &CommandFailure) -> Failure {
     match error {
         CommandFailure::Session(cause) => session_failure(cause),
-        _ => Failure::needs_operator_with("conflict", error.message()),
+        _ => Failure::needs_operator("conflict", error.message()),
     }
 }
 

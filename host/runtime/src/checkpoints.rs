@@ -8,6 +8,7 @@ use mz_sink_core::delivery::DeliveryMode;
 use mz_sink_core::other_rows::{self, OtherRows};
 use mz_sink_core::types::{Envelope, Guarantee};
 use mz_sink_driver::{Checkpointed, Keeper, LeaseTerms};
+use mz_sink_message::Message;
 use mz_sink_sandbox::Inspection;
 
 use crate::deployment::connect_options;
@@ -33,15 +34,17 @@ pub(crate) fn check_other_rows(
 ) -> Result<(), Failure> {
     let problem = match config.source_settings().schema.other_rows {
         Some(_) if !mode.is_leased() => {
-            "applies only to leased sinks, and this sink is not leased; remove it"
+            Message::new("applies only to leased sinks, and this sink is not leased")
+                .advise("remove it")
         }
         Some(OtherRows::Keep)
             if previous_rows::envelope(config, inspection) != Envelope::Upsert =>
         {
-            "\"keep\" needs a key to recognise the sink's rows; use the upsert envelope"
+            Message::new("\"keep\" needs a key to recognise the sink's rows")
+                .advise("use the upsert envelope")
         }
         Some(OtherRows::Refuse | OtherRows::Replace) if mode.shares_target() => {
-            "must be \"keep\", because this sink never deletes; remove it"
+            Message::new("must be \"keep\", because this sink never deletes").advise("remove it")
         }
         _ => return Ok(()),
     };
@@ -58,14 +61,13 @@ pub fn attach<S>(
     config: &Config,
     inspection: &Inspection,
 ) -> Result<Checkpointed<S, Checkpoints>, Failure> {
-    let wrong = |text: &str| Failure::from(config.wrong("checkpoint.store", text));
+    let wrong = |text: Message| Failure::from(config.wrong("checkpoint.store", text));
     let idle_interval = config.commit.idle_interval.max(config.commit.interval);
     if is_leased(inspection) {
         let place = config.checkpoint.store.as_ref().ok_or_else(|| {
             wrong(
-                "is missing, and this \
-                 sink cannot store a checkpoint in its target; set it, for example to \
-                 \"materialize:public.sink_checkpoints\"",
+                Message::new("is missing, and this sink cannot store a checkpoint in its target")
+                    .advise("set it, for example to \"materialize:public.sink_checkpoints\""),
             )
         })?;
         let sink = Checkpointed::leased(sink, open(config, place)?, LeaseTerms::default());
@@ -80,9 +82,14 @@ pub fn attach<S>(
         (None, Guarantee::AtLeastOnce) => Keeper::SinkToBeSeen,
         (Some(_), _) if !is_offered => {
             return Err(wrong(
-                "is for sinks that store no checkpoint, but this one stores its own in the \
-                 target; remove it (a keyed sink without one has \"mz:leased\": true in its \
-                 configuration schema)",
+                Message::new(
+                    "is for sinks that store no checkpoint, but this one stores its own in \
+                         the target",
+                )
+                .advise(
+                    "remove it (a keyed sink without one has \"mz:leased\": true in its \
+                         configuration schema)",
+                ),
             ));
         }
         _ => Keeper::Sink,
@@ -91,12 +98,13 @@ pub fn attach<S>(
 }
 
 pub(crate) fn open(config: &Config, place: &CheckpointStore) -> Result<Checkpoints, Failure> {
-    let wrong = |text: String| Failure::from(config.wrong("checkpoint.store", text));
+    let wrong = |text: Message| Failure::from(config.wrong("checkpoint.store", text));
     if let Some(table) = place.materialize_table() {
         let sink_id = config.sink_id.clone();
         let cluster = config.materialize.cluster.clone();
         let config = config.clone();
-        let connect = Arc::new(move || connect_options(&config).map_err(|error| error.to_string()));
+        let connect =
+            Arc::new(move || connect_options(&config).map_err(|error| error.message().clone()));
         let store = PostgresCheckpoint::in_materialize(sink_id, &table, cluster, connect);
         return Ok(Checkpoints::Postgres(Box::new(store)));
     }

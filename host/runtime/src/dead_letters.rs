@@ -17,7 +17,7 @@ use mz_sink_core::classify::ErrorClass;
 use mz_sink_core::dead_letter::Entry;
 use mz_sink_core::session::SessionError;
 use mz_sink_driver::{LetterFile, RepairHooks, ReplayFailure};
-use mz_sink_message::{Message, command, plural};
+use mz_sink_message::{Message, command, plural, setting};
 use mz_sink_replay::read::ReplayOptions;
 use mz_sink_replay::{Replayed, Stays};
 
@@ -40,9 +40,10 @@ use store::{OpenTable, table, table_failure};
 pub(crate) use writer::WorkerDeadLetters;
 
 /// The error message for `dead_letter.path` if a sink has no store for dead letters.
-pub(crate) const NO_STORE: &str = "is not set, and the default file cannot be written, so a row \
-    that is not delivered stops the sink; set dead_letter.path to a writable file, or set \
-    dead_letter.store";
+pub(crate) fn no_store() -> Message {
+    Message::new("is not set, and the default file cannot be written, so a row that is not delivered stops the sink")
+ .advise_with("set {} to a writable file, or set {}", [setting("dead_letter.path"), setting("dead_letter.store")])
+}
 
 /// Returns the path of the sink's dead-letter file, or an error if it has none.
 pub fn configured_path(config: &Config) -> Result<PathBuf, Failure> {
@@ -52,7 +53,7 @@ pub fn configured_path(config: &Config) -> Result<PathBuf, Failure> {
         .dead_letter
         .path
         .clone()
-        .ok_or_else(|| Failure::from(config.wrong("dead_letter.path", NO_STORE)))
+        .ok_or_else(|| Failure::from(config.wrong("dead_letter.path", no_store())))
 }
 
 /// Returns the sink's dead letters, or `None` if it has no store for them.
@@ -228,7 +229,7 @@ pub fn replay_failure(error: ReplayFailure) -> Failure {
                 class: ErrorClass::HistoryLost,
                 ..
             },
-        ) => Failure::failed_with(
+        ) => Failure::failed(
             cause.code(),
             Message::new("the object can no longer be read as of the committed frontier")
                 .advise_with(
@@ -238,7 +239,7 @@ pub fn replay_failure(error: ReplayFailure) -> Failure {
         ),
         ReplayFailure::Session(cause) => Failure::of_session(cause),
         ReplayFailure::Write(cause) => write_failure(cause),
-        _ => Failure::failed_with("dead-letter", error.message()),
+        _ => Failure::failed("dead-letter", error.message()),
     }
 }
 

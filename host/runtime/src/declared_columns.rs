@@ -3,6 +3,7 @@
 use mz_sink_config::{Config, SourceView};
 use mz_sink_core::declared::Declaration;
 use mz_sink_core::typed;
+use mz_sink_message::Message;
 use mz_sink_sandbox::Inspection;
 
 use crate::failure::Failure;
@@ -24,12 +25,14 @@ pub(crate) fn check(config: &Config, inspection: &Inspection) -> Result<(), Fail
         return Ok(());
     };
     if config.typed_values() == Some(false) && declares(config, inspection, typed::KEYWORD) {
-        let message = "a sink that declares its columns needs typed values; remove this setting";
+        let message = Message::new("a sink that declares its columns needs typed values")
+            .advise("remove this setting");
         return Err(config.wrong(typed::SETTING, message).into());
     }
     let names: Vec<_> = config.source.views().iter().map(view_name).collect();
     declaration.check_names(&names).map_err(|problem| {
-        let message = format!("{problem}; set the view's `name` to one of those, or declare it");
+        let message =
+            Message::new(problem).advise("set the view's `name` to one of those, or declare it");
         config.wrong("source", message).into()
     })
 }

@@ -353,7 +353,7 @@ pub async fn load_component(
     let inspection = component
         .inspect()
         .await
-        .map_err(|e| Failure::usage_with("component", e.message()))?;
+        .map_err(|e| Failure::usage("component", e.message()))?;
     config.check_sink(&inspection.config_schema)?;
     declared_columns::check(config, &inspection)?;
     Ok((component, inspection))
@@ -411,7 +411,7 @@ fn value_form(config: &Config, inspection: &Inspection) -> ValueForm {
 pub fn connect_options(config: &Config) -> Result<ConnectOptions, Failure> {
     let password = config.materialize_password()?;
     ConnectOptions::parse(Names::materialize(), &config.materialize.url, password)
-        .map_err(|e| Failure::from(config.refused_url(e)))
+        .map_err(|e| Failure::from(config.refused_url(e.message())))
 }
 
 /// Validates the settings that the config crate cannot check itself: the capability sections and
@@ -420,5 +420,7 @@ pub fn check_operator_settings(config: &Config) -> Result<(), mz_sink_config::Co
     capabilities::CAPABILITIES.check_sections(config)?;
     mz_sink_redis::check_settings(config)?;
     let options = ConnectOptions::parse(Names::materialize(), &config.materialize.url, None);
-    options.map(drop).map_err(|error| config.refused_url(error))
+    options
+        .map(drop)
+        .map_err(|error| config.refused_url(error.message()))
 }

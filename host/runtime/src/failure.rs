@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use mz_sink_core::batch::{self, SinkError};
 use mz_sink_core::session::SessionError;
-use mz_sink_message::excerpt::{MAX_MESSAGE, excerpt};
+use mz_sink_message::excerpt::MAX_MESSAGE;
 use mz_sink_message::{Audience, Message, Part};
 
 /// The error codes of exhausted retries. They count as transient, because the outage may still end
@@ -53,7 +53,7 @@ pub struct Failure {
     code: String,
     /// The message, rendered for the audience.
     text: String,
-    message: Box<Message>,
+    message: Message,
     /// The audience that `text` is worded for. Set only if the error is about a sink other than the
     /// one selected on the command line.
     audience: Option<Box<Audience>>,
@@ -69,31 +69,31 @@ enum Kind {
 
 impl From<mz_sink_config::ConfigError> for Failure {
     fn from(error: mz_sink_config::ConfigError) -> Self {
-        Self::usage_with("config", error.message())
+        Self::usage("config", error.message())
     }
 }
 
 impl Failure {
     /// Creates a general failure (exit code 1). A restart may or may not help.
-    pub fn failed(code: &str, message: impl ToString) -> Self {
+    pub fn failed(code: &str, message: impl Into<Message>) -> Self {
         Self::new(Kind::Failed, code, message)
     }
 
     /// Creates a usage error (exit code 2): the arguments, the configuration or the component must
     /// be changed.
-    pub fn usage(code: &str, message: impl ToString) -> Self {
+    pub fn usage(code: &str, message: impl Into<Message>) -> Self {
         Self::new(Kind::Usage, code, message)
     }
 
     /// Creates an error that needs an operator (exit code 3), for example because the worker was
     /// fenced or ran out of retries.
-    pub fn needs_operator(code: &str, message: impl ToString) -> Self {
+    pub fn needs_operator(code: &str, message: impl Into<Message>) -> Self {
         Self::new(Kind::NeedsOperator, code, message)
     }
 
     /// Creates the error of a `--once` run that has caught up, but has open dead letters (exit code 4).
-    pub(crate) fn incomplete_with(code: &str, message: Message) -> Self {
-        Self::new(Kind::Undelivered, code, "").map_message(|_| message)
+    pub(crate) fn incomplete(code: &str, message: Message) -> Self {
+        Self::new(Kind::Undelivered, code, message)
     }
 
     /// Returns whether only open dead letters have failed a `--once` run.
@@ -101,13 +101,13 @@ impl Failure {
         matches!(self.kind, Kind::Undelivered)
     }
 
-    fn new(kind: Kind, code: &str, message: impl ToString) -> Self {
-        let text = excerpt(&message.to_string(), MAX_MESSAGE).into_owned();
+    fn new(kind: Kind, code: &str, message: impl Into<Message>) -> Self {
+        let message = message.into().bounded(MAX_MESSAGE);
         Self {
             kind,
             code: code.into(),
-            message: Message::new(&text).into(),
-            text,
+            text: message.to_string(),
+            message,
             audience: None,
         }
     }
@@ -119,22 +119,7 @@ impl Failure {
         } else {
             Kind::Failed
         };
-        Self::new(kind, error.code(), "").map_message(|_| error.message())
-    }
-
-    /// Like [`Self::failed`], but takes a [`Message`], which can carry a remedy.
-    pub fn failed_with(code: &str, message: Message) -> Self {
-        Self::failed(code, "").map_message(|_| message)
-    }
-
-    /// Like [`Self::usage`], but takes a [`Message`], which can carry a remedy.
-    pub fn usage_with(code: &str, message: Message) -> Self {
-        Self::usage(code, "").map_message(|_| message)
-    }
-
-    /// Like [`Self::needs_operator`], but takes a [`Message`], which can carry a remedy.
-    pub fn needs_operator_with(code: &str, message: Message) -> Self {
-        Self::needs_operator(code, "").map_message(|_| message)
+        Self::new(kind, error.code(), error.message())
     }
 
     /// Adds a remedy in which each `{}` stands for one of `parts`.
@@ -153,10 +138,10 @@ impl Failure {
     /// Replaces the message with the result of `edit`, and renders the text again.
     #[must_use]
     pub fn map_message(self, edit: impl FnOnce(Message) -> Message) -> Self {
-        let message = edit(*self.message).bounded(MAX_MESSAGE);
+        let message = edit(self.message).bounded(MAX_MESSAGE);
         Self {
             text: message.text(self.audience.as_deref().unwrap_or(&Audience::default())),
-            message: message.into(),
+            message,
             ..self
         }
     }
@@ -221,7 +206,7 @@ impl Failure {
 }
 
 /// Creates a retryable error for a ledger or dead-letter store that is temporarily unreachable.
-pub(crate) fn unreachable_store(code: &str, message: String) -> SessionError {
+pub(crate) fn unreachable_store(code: &str, message: Message) -> SessionError {
     let failure = batch::Failure {
         code: code.into(),
         message,

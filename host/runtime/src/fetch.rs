@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use mz_sink_config::{ComponentPlace, Config, Image, input};
-use mz_sink_http::AddressRules;
+use mz_sink_http::{AddressRules, PolicyError};
 use mz_sink_message::{Message, setting};
 use mz_sink_registry::{FetchError, Login, Options, PublicKey};
 use tempfile::TempDir;
@@ -24,7 +24,6 @@ pub async fn file(place: &ComponentPlace, config: Option<&Config>) -> Result<Pat
 
 /// Like [`file()`], but also returns the temporary directory that holds the file if the cache is
 /// not writable. Dropping the directory deletes the file.
-#[allow(clippy::disallowed_methods, reason = "released `FetchError`")]
 pub async fn scoped(
     place: &ComponentPlace,
     config: Option<&Config>,
@@ -55,11 +54,11 @@ pub async fn scoped(
                 FetchError::TooLarge { .. } => "component-limit",
                 _ => "registry",
             };
-            let message = Message::parse(&format!("{image}: {error}"));
+            let message = error.message().after(format!("{image}: "));
             if error.may_pass() {
-                Failure::failed_with(code, message)
+                Failure::failed(code, message)
             } else {
-                Failure::usage_with(code, message)
+                Failure::usage(code, message)
             }
         })
 }
@@ -98,11 +97,11 @@ fn options(image: &Image, config: Option<&Config>) -> Result<Options, Failure> {
         return Ok(options);
     };
     // Add the registry's configured login, public key, certificates and address rules.
-    let wrong = |field: &str, message: String| {
+    let wrong = |field: &str, message: Message| {
         let field = format!("registries.{name}.{field}");
         Failure::from(config.wrong(&field, message))
     };
-    let refused = |error| Failure::from(config.refused(error));
+    let refused = |error: PolicyError| Failure::from(config.refused(error.message()));
     let field = format!("registries.{name}.private");
     let addresses = AddressRules::parse(&field, &registry.private, &config.grants.nat64);
     let public_key = registry.public_key.as_deref().map(key).transpose();
@@ -112,7 +111,7 @@ fn options(image: &Image, config: Option<&Config>) -> Result<Options, Failure> {
         let password = move || {
             config
                 .registry_password(&registry)
-                .map_err(|e| e.to_string())
+                .map_err(|error| error.message())
         };
         Login {
             username,
@@ -128,12 +127,15 @@ fn options(image: &Image, config: Option<&Config>) -> Result<Options, Failure> {
     })
 }
 
-fn key(path: &Path) -> Result<PublicKey, String> {
+fn key(path: &Path) -> Result<PublicKey, Message> {
     let shown = path.display();
     let pem = input::read_text(path, input::MAX_FILE);
-    let pem = pem.map_err(|error| format!("cannot read {shown}: {error}; check the path"))?;
+    let pem = pem.map_err(|error| {
+        Message::new(format!("cannot read {shown}: {error}")).advise("check the path")
+    })?;
     PublicKey::from_pem(pem.as_bytes()).map_err(|reason| {
-        format!("{shown} cannot be used: {reason}; use a key from `cosign generate-key-pair`")
+        Message::new(format!("{shown} cannot be used: {reason}"))
+            .advise("use a key from `cosign generate-key-pair`")
     })
 }
 

@@ -8,8 +8,8 @@ mod requirements;
 use mz_sink_config::Config;
 use mz_sink_config::parse_url;
 use mz_sink_http::{HttpClient, HttpError, Request};
+use mz_sink_message::{Finding, Level, Message, fill, text};
 use mz_sink_postgres::PostgresClient;
-use mz_sink_preflight::{Finding, Level};
 use mz_sink_redis::RedisClient;
 use mz_sink_sandbox::budget::Budget;
 use mz_sink_sandbox::{Capability, SetupError};
@@ -73,7 +73,7 @@ fn offline_client(mut config: Config) -> Result<HttpClient, SetupError> {
 fn findings(config: &Config, requirements: Vec<Requirement>) -> Vec<Finding> {
     let client = match offline_client(config.clone()) {
         Ok(client) => client,
-        Err(error) => return vec![Finding::bad("config", "", Level::Error, error)],
+        Err(error) => return vec![Finding::new("config", "", Level::Error, error.message())],
     };
     let findings = requirements.into_iter().filter_map(|requirement| {
         let denial = match &requirement.target {
@@ -81,26 +81,29 @@ fn findings(config: &Config, requirements: Vec<Requirement>) -> Vec<Finding> {
             Target::Redis(name) => missing_connection::<RedisClient>(config, name),
             Target::Http(access) => http_denial(config, &client, access),
         }?;
-        let text = format!("sink.{}: {denial}", requirement.setting);
-        Some(Finding::bad("grants", "", requirement.level, text))
+        let text = denial.after(format!("sink.{}: ", requirement.setting));
+        Some(Finding::new("grants", "", requirement.level, text))
     });
     findings.collect()
 }
 
-fn missing_connection<C: Capability>(config: &Config, name: &str) -> Option<String> {
+fn missing_connection<C: Capability>(config: &Config, name: &str) -> Option<Message> {
     let granted = C::granted(config);
     let remedy = match &granted[..] {
         _ if granted.iter().any(|granted| granted == name) => return None,
-        [] => C::NOT_GRANTED.split_once("; ").unwrap_or_default().1.into(),
-        names => format!("use one of {}", names.join(", ")),
+        [] => C::not_granted().remedy().to_vec(),
+        names => fill("use one of {}", [text(names.join(", "))]),
     };
     let kind = C::NAME;
-    Some(format!(
-        "the {kind} connection {name:?} is not granted to this sink; {remedy}"
-    ))
+    Some(
+        Message::new(format!(
+            "the {kind} connection {name:?} is not granted to this sink"
+        ))
+        .advise_parts(remedy),
+    )
 }
 
-fn http_denial(config: &Config, client: &HttpClient, access: &HttpAccess) -> Option<String> {
+fn http_denial(config: &Config, client: &HttpClient, access: &HttpAccess) -> Option<Message> {
     let url = parse_url(&access.url).ok()?;
     let mut urls = vec![url.clone()];
     let mut headers = access.headers.clone();

@@ -8,7 +8,7 @@ use std::time::UNIX_EPOCH;
 use std::{fs, io};
 
 use mz_sink_config::Config;
-use mz_sink_message::Audience;
+use mz_sink_message::{Message, Part, command_with};
 use mz_sink_sandbox::{CallFailure, FailureRecorder};
 use serde::{Deserialize, Serialize};
 
@@ -37,6 +37,9 @@ pub struct LastFailure {
     pub code: String,
     /// The error message.
     pub message: String,
+    /// The message as data, in which commands can be completed for a reader.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub parts: Option<Message>,
     /// The method of the HTTP request.
     pub method: Option<String>,
     /// The origin of the request, or the name of the connection or source.
@@ -204,12 +207,13 @@ impl FailureFile {
 }
 
 impl FailureRecorder for FailureFile {
-    fn failed(&self, failure: CallFailure) -> Option<String> {
+    fn failed(&self, failure: CallFailure) -> Option<Part> {
         let mut stored = LastFailure {
             time: now_ms(),
             call: failure.call.into(),
             code: failure.code,
-            message: failure.message,
+            message: failure.message.to_string(),
+            parts: Some(failure.message),
             trace: failure.trace,
             granted_objects: self.granted_objects.clone(),
             ..LastFailure::default()
@@ -224,7 +228,7 @@ impl FailureRecorder for FailureFile {
         let mut unrecovered = self.unrecovered();
         *unrecovered = Some(failure.call.into());
         self.write(&stored)
-            .then(|| Audience::default().command_line("status", " --failure"))
+            .then(|| command_with("status", ["--failure"]))
     }
 
     fn succeeded(&self, call: &'static str) {
@@ -260,8 +264,8 @@ mod tests {
         let file = || FailureFile::at(path.clone(), None);
         let is_recovered = || read_at(&path).unwrap().unwrap().recovered_at.is_some();
         assert_eq!(
-            file().failed(failure("write")).as_deref(),
-            Some("mz-wasm-sink status --failure")
+            file().failed(failure("write")),
+            Some(command_with("status", ["--failure"]))
         );
         let mode = path.metadata().unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o600);

@@ -199,7 +199,7 @@ pub(crate) fn set_damage(config: &Config, result: &Verification) {
     };
     *outcome = match outcome {
         RunOutcome::CaughtUp if result.is_damaged() => {
-            RunOutcome::from(&Failure::failed_with("different", result.message()))
+            RunOutcome::from(&Failure::failed("different", result.message()))
         }
         RunOutcome::Failed { code, .. } if code == "different" && !result.is_damaged() => {
             RunOutcome::CaughtUp

@@ -3,7 +3,6 @@
 use mz_sink_core::ledger::{self, Manifest};
 use mz_sink_core::session::SessionError;
 use mz_sink_driver::ledger::{LedgerStore, StoreError};
-use mz_sink_message::Message;
 
 use crate::deployment::Deployment;
 use crate::failure::Failure;
@@ -95,7 +94,6 @@ impl SinkLedger {
     }
 }
 
-#[allow(clippy::disallowed_methods, reason = "released `StoreError`")]
 fn store_failure(error: StoreError) -> Failure {
-    Failure::failed_with("ledger", Message::parse(&error.to_string()))
+    Failure::failed("ledger", error.message())
 }

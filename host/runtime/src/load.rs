@@ -116,8 +116,8 @@ pub fn component_quickly(path: &Path, config: Option<&Config>) -> Result<SinkCom
 
 fn wrong(config: Option<&Config>, field: &str, message: Message) -> Failure {
     match config {
-        Some(config) => Failure::usage_with("component", config.wrong(field, message).message()),
-        None => Failure::usage_with("component", message),
+        Some(config) => Failure::usage("component", config.wrong(field, message).message()),
+        None => Failure::usage("component", message),
     }
 }
 
@@ -144,7 +144,7 @@ pub fn engine(config: Option<&Config>, shared: Option<&Engine>) -> Result<Engine
         LoadError::CacheDirectory { .. } if is_own_dir => {
             wrong(config, "component.cache_dir", error.message())
         }
-        _ => Failure::usage_with(error.code(), error.message()),
+        _ => Failure::usage(error.code(), error.message()),
     })
 }
 
@@ -162,7 +162,7 @@ fn load(
             } else {
                 builtin.component()
             };
-            let bytes = bytes.map_err(|error| Failure::failed("component", error))?;
+            let bytes = bytes.map_err(|error| Failure::failed("component", Message::new(error)))?;
             SinkComponent::from_bytes(&engine, path, bytes, pinned)
         }
         None => SinkComponent::load_pinned(&engine, path, pinned),
@@ -177,7 +177,7 @@ fn load(
                 message.advise("update the pin if you trust it"),
             )
         }
-        _ => Failure::usage_with(error.code(), error.message()),
+        _ => Failure::usage(error.code(), error.message()),
     })
 }
 
@@ -241,7 +241,7 @@ fn compiler(limits: &config::ComponentLimits) -> Result<Compiler, Failure> {
     let program = if running.exists() {
         running
     } else {
-        std::env::current_exe().map_err(|error| Failure::failed("compiler", error))?
+        std::env::current_exe().map_err(|error| Failure::failed("compiler", Message::new(error)))?
     };
     Ok(Compiler::Process(CompilerProcess {
         program,
@@ -258,7 +258,12 @@ pub(crate) fn store_connection(
     setting: &str,
     name: &str,
 ) -> Result<mz_sink_connect::ConnectSource, Failure> {
-    let missing = || config.wrong(setting, format!("there is no [postgres.{name}]; add it"));
+    let missing = || {
+        config.wrong(
+            setting,
+            Message::new(format!("there is no [postgres.{name}]")).advise("add it"),
+        )
+    };
     let connection = config.postgres.get(name).ok_or_else(missing)?;
     Ok(connect_source(&Arc::new(config.clone()), name, connection)?)
 }

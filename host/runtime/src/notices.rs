@@ -10,8 +10,8 @@ use mz_sink_core::release::Start;
 use mz_sink_core::session::{Notice, OnHistoryLoss, ReadPlan};
 use mz_sink_driver::Progress;
 use mz_sink_message::{Message, command};
-use mz_sink_preflight::unproved_key;
 
+use crate::check::object::unproved_key;
 use crate::escape::one_line;
 use crate::state::State;
 
@@ -21,7 +21,6 @@ const MAX_LOGGED_RETRIES: usize = 10;
 const RETRY_LOG_WINDOW: Duration = Duration::from_secs(10);
 
 /// Returns a callback that logs each notice of a session.
-#[allow(clippy::disallowed_methods, reason = "released `Notice`")]
 pub fn logger(
     sink_id: String,
     spec: &SinkSpec,
@@ -38,7 +37,7 @@ pub fn logger(
             tracing::debug!(%sink_id, %object, key = key.join(", "), "using the key that Materialize has proved");
         }
         Notice::KeyNotProved { object, key } => {
-            tracing::warn!(%sink_id, %object, "{}", one_line(&unproved_key(key)));
+            tracing::warn!(%sink_id, %object, message = unproved_key(key).map_text(one_line).logged());
         }
         Notice::OtherKeyProved {
             object,
@@ -57,7 +56,7 @@ pub fn logger(
             tracing::warn!(message = message.logged(), %sink_id, %object);
         }
         Notice::TextValues { object, warning } => {
-            let message = Message::parse(&one_line(warning));
+            let message = warning.clone().map_text(one_line);
             tracing::warn!(message = message.logged(), %sink_id, %object);
         }
         Notice::KeyWatched { object, key } => {
@@ -198,7 +197,7 @@ pub fn logger(
             %sink_id,
             code = "ledger",
             "running without a ledger, so a gap cannot be resynced: {}",
-            one_line(why)
+            one_line(&why.to_string())
         ),
         Notice::LedgerInvalid(status) => tracing::warn!(
             %sink_id,

@@ -3,6 +3,7 @@
 
 use mz_sink_config::Config;
 use mz_sink_core::types::{Envelope, Guarantee};
+use mz_sink_message::{Message, assign};
 use mz_sink_sandbox::Inspection;
 use serde_json::Value;
 
@@ -65,13 +66,15 @@ pub(crate) fn check(config: &Config, inspection: &Inspection) -> Result<(), Fail
     let (setting, problem) = match (config.source.envelope, lacks_key) {
         (Some(Envelope::Upsert), _) => (
             "source.envelope",
-            "the upsert envelope has no previous rows; remove this setting",
+            Message::new("the upsert envelope has no previous rows").advise("remove this setting"),
         ),
         // The diff envelope infers no key, so every update would silently become two events.
         (None, true) => (
             "source.key",
-            "previous rows are paired by key; set the key of every view, or set \
-             source.envelope = \"diff\" to get only inserts and deletes",
+            Message::new("previous rows are paired by key").advise_with(
+                "set the key of every view, or set {} to get only inserts and deletes",
+                [assign("source.envelope", "\"diff\"")],
+            ),
         ),
         _ => return Ok(()),
     };

@@ -62,12 +62,8 @@ fn variable(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|value| !value.is_empty())
 }
 
-fn bad_flag(message: impl ToString) -> Failure {
+fn bad_flag(message: impl Into<Message>) -> Failure {
     Failure::usage("arguments", message)
-}
-
-fn bad_flag_with(message: Message) -> Failure {
-    Failure::usage_with("arguments", message)
 }
 
 fn bad_target(error: &TargetError, example: &str) -> Failure {

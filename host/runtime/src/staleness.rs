@@ -303,7 +303,7 @@ impl Watcher {
             self.failures.failed(CallFailure {
                 call: SOURCE,
                 code: "source-stalled".into(),
-                message: staleness.to_string(),
+                message: Message::new(&staleness),
                 response: Some(error),
                 trace: None,
             })

@@ -233,13 +233,13 @@ pub fn failure(error: VerifyFailure) -> Failure {
     // Avoid exit code 1 for errors, because `verify` uses it to report that the target differs.
     let code = match &error {
         VerifyFailure::Session(cause) => cause.code(),
-        VerifyFailure::NoView(..) => return Failure::usage_with("arguments", message),
-        VerifyFailure::NotReadable => return Failure::usage_with("component", message),
+        VerifyFailure::NoView(..) => return Failure::usage("arguments", message),
+        VerifyFailure::NotReadable => return Failure::usage("component", message),
         VerifyFailure::HistoryLost(_) => "history-lost",
         VerifyFailure::NothingCommitted => "nothing-committed",
         VerifyFailure::TooLarge => TOO_LARGE,
         VerifyFailure::Disk(_) => "spill",
         _ => "verify",
     };
-    Failure::needs_operator_with(code, message)
+    Failure::needs_operator(code, message)
 }

@@ -10,6 +10,7 @@ use futures::TryStreamExt as _;
 use mz_sink_connect::{ConnectOptions, Connected, connect, not_connected};
 use mz_sink_core::catalog::Table;
 use mz_sink_core::server_error::ServerError;
+use mz_sink_message::{fill, text};
 use tokio_postgres::{Error, SimpleQueryMessage, SimpleQueryStream};
 
 use crate::block::RowBlock;
@@ -206,10 +207,11 @@ impl Session {
         let mut error = self.connection.lost.explain(error);
         // A pooler may not pass the version on, so its absence alone is no error.
         if error.code.is_some() && self.mz_version().is_none() {
-            error.hint = Some(format!(
-                "check the URL, because {} does not identify itself as Materialize, whose default port is 6875",
-                self.target
-            ));
+            error.remedy = fill(
+                "check the URL, because {} does not identify itself as Materialize, whose default \
+                 port is 6875",
+                [text(&self.target)],
+            );
         }
         error
     }

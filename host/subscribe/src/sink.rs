@@ -105,7 +105,7 @@ impl mz_sink_driver::Sink for ChannelSink {
 fn failure(error: &PullError) -> Failure {
     Failure {
         code: "source-lost".into(),
-        message: error.to_string(),
+        message: error.clone().into(),
         retry_after_ms: None,
     }
 }

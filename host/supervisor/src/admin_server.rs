@@ -92,7 +92,7 @@ impl AdminServer {
             let last = record.progress.last_message();
             // The directory is reread periodically, so record only a changed error.
             if last.is_none_or(|(_, last)| last != message) {
-                record.progress.mention_message("config", message);
+                record.progress.mention("config", message);
             }
             if !runs(name) {
                 record.is(Activity::Failed);

@@ -57,7 +57,7 @@ impl DesiredStateSource for DirectorySource {
         // A network file system may block the thread.
         let listing = tokio::task::spawn_blocking(move || read_directory(&path, running.as_ref()))
             .await
-            .unwrap_or_else(|error| Err(Failure::failed("runtime", error)))
+            .unwrap_or_else(|error| Err(Failure::failed("runtime", error.to_string())))
             .inspect_err(|_| self.is_unreadable = true)?;
         let watcher = self
             .watcher

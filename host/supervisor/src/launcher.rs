@@ -130,5 +130,5 @@ async fn run_blocking<T: Send + 'static>(
     let started = Instant::now();
     let done = tokio::task::spawn_blocking(work).await;
     permit.charge(started.elapsed().as_micros() as u64);
-    done.unwrap_or_else(|error| Err(Failure::failed("panicked", error)))
+    done.unwrap_or_else(|error| Err(Failure::failed("panicked", error.to_string())))
 }

@@ -292,7 +292,7 @@ impl SinkSupervisor {
         let next = loop {
             tokio::select! {
                 ended = &mut work => {
-                    let ended = ended.unwrap_or_else(|e| Err(Failure::failed("panicked", e)));
+                    let ended = ended.unwrap_or_else(|e| Err(Failure::failed("panicked", e.to_string())));
                     let has_committed = has_committed();
                     if has_committed {
                         self.retries.reset_if_old(&RESTARTS, self.started.elapsed());
@@ -425,7 +425,7 @@ impl SinkSupervisor {
         let record = &self.launcher.record;
         let code = failure.code();
         let message = failure.message();
-        record.progress.mention_message(code, message.clone());
+        record.progress.mention(code, message.clone());
         let message = message
             .with_settings_for(&record.audience())
             .after(format!("{what}: "));

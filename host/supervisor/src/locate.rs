@@ -60,10 +60,11 @@ impl LocatedSink {
     /// Returns an error if neither an argument nor the configuration names one.
     pub fn component(&self) -> Result<ComponentPlace, Failure> {
         self.component.clone().ok_or_else(|| {
-            let text = format!(
-                "is missing; set it to a .wasm file or a built-in sink ({}), or pass one as an argument",
+            let text = Message::new("is missing").advise(format!(
+                "set it to a .wasm file or a built-in sink ({}), or pass one as an \
+                         argument",
                 Builtin::names()
-            );
+            ));
             self.config.wrong("component.file", text).into()
         })
     }
@@ -274,7 +275,6 @@ fn candidates(name: &str) -> Vec<Candidate> {
     found
 }
 
-#[allow(clippy::disallowed_methods, reason = "released `ComponentPlace`")]
 fn reload(
     sink_id: &str,
     component: PathBuf,
@@ -286,11 +286,12 @@ fn reload(
         None => Config::load(file, env)?,
     };
     if config.sink_id != sink_id {
-        let text = format!("has changed since {sink_id} was started; restore it, or pass --config");
+        let text = Message::new(format!("has changed since {sink_id} was started"))
+            .advise("restore it, or pass --config");
         return Err(config.wrong("sink_id", text).into());
     }
     let component = ComponentPlace::read(component.into())
-        .map_err(|error| Failure::usage_with("component", Message::parse(&error)))?;
+        .map_err(|error| Failure::usage("component", error))?;
     Ok(LocatedSink {
         derived: derived.map(String::from),
         ..LocatedSink::new(Some(component), config)
@@ -304,7 +305,7 @@ fn in_directory(wanted: &str, directory: &Path) -> Result<Vec<Candidate>, Failur
         if wanted == name.sink || wanted.split_once(['/', '.']) == parts {
             let sink = sink
                 .map(|sink| LocatedSink::new(Some(sink.component), sink.config))
-                .map_err(|error| Failure::failed_with("config", error.message()));
+                .map_err(|error| Failure::failed("config", error.message()));
             found.push(Candidate::new(
                 directory.join(format!("sinks/{name}.toml")),
                 sink,

@@ -106,7 +106,7 @@ impl SharedResources {
     pub fn new(serve: &Serve, threads: Handle) -> Result<Self, Failure> {
         let sinks = serve.sinks.get();
         let engine =
-            engine(serve).map_err(|error| Failure::usage_with(error.code(), error.message()))?;
+            engine(serve).map_err(|error| Failure::usage(error.code(), error.message()))?;
         Ok(Self {
             versions: Versions::default(),
             serve: serve.clone(),

@@ -108,7 +108,7 @@ async fn prepare(
         Handle::current().block_on(Worker::prepare(&component, config, context))
     });
     let prepared = preparing.await;
-    prepared.map_err(|e| Failure::failed("runtime", e))?
+    prepared.map_err(|e| Failure::failed("runtime", e.to_string()))?
 }
 
 /// Creates the admin API's operations for the one sink.

@@ -7,7 +7,7 @@
 //! | any other setting | is missing, and a warning names it |
 //! | a field | see [`crate::added_fields`] |
 
-use mz_sink_guest::{Clock, Error, Http, Level, Log};
+use mz_sink_guest::{Clock, Error, Failure, Http, Level, Log, wording::warning};
 use serde_json::{Value, json};
 
 use crate::client::Trouble;
@@ -150,7 +150,7 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
     }
 
     /// The warnings of `check` about the settings and added aliases of the active indices.
-    pub(crate) fn check_indices(&self) -> Result<Vec<String>, Error> {
+    pub(crate) fn check_indices(&self) -> Result<Vec<Failure>, Error> {
         let mut warnings = Vec::new();
         for view in 0..self.tables.len() {
             let Some((found, record)) = self.recorded(view)? else {
@@ -159,29 +159,28 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
             warnings.extend(self.check_settings(&found, &record));
             let index = &found.name;
             if found.identity.is_none() {
-                warnings.push(format!(
-                    "the server omits the UUID of index `{index}`, so the sink cannot notice a restore \
-                     from a backup; run `mz-wasm-sink resnapshot` after one"
+                warnings.push(warning(
+                    format!(
+                        "the server omits the UUID of index `{index}`, so the sink cannot notice a \
+                     restore from a backup"
+                    ),
+                    "run `mz-wasm-sink resnapshot` after one",
                 ));
             }
             let has = |name| settings::has_pipeline(&found.settings, name);
             let is_skipped = || self.client.can_skip_pipeline(index, &self.config.settings);
             if has("final_pipeline") || (has("default_pipeline") && !is_skipped()?) {
-                warnings.push(format!(
+                warnings.push(Failure::new("", format!(
                     "tombstones pass through an ingest pipeline of index `{index}` that is final, unreadable \
                      or not in `settings`, or may change ids or routing. They have no columns, and deleted rows \
                      stay visible if it drops them or derives an id or routing from a column"
-                ));
+                )));
             }
             for (alias, mut given) in self.added_aliases(index)? {
                 if given.get("filter").is_none() {
                     given["filter"] = definition()["filter"].take();
-                    warnings.push(format!(
-                        "the alias `{alias}` of index `{index}` has no filter, so its readers see deleted \
-                         rows; send `PUT /{}/_alias/{} {given}`",
-                        segment(index),
-                        segment(&alias),
-                    ));
+                    warnings.push(warning(format!("the alias `{alias}` of index `{index}` has no filter, so its readers see \
+                     deleted rows"), format!("send `PUT /{}/_alias/{} {given}`", segment(index), segment(&alias))));
                 }
             }
         }

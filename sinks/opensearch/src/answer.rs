@@ -135,9 +135,9 @@ fn outcome(
             if error.kind == NOT_MAPPED {
                 refusal.failure = not_mapped(table);
             } else if is_unknown && is_tombstone {
-                let hint = ". If the index has an ingest pipeline, that must accept the tombstones of \
+                let hint = "If the index has an ingest pipeline, that must accept the tombstones of \
                             deleted rows, which have no columns; `check` says if it gets them";
-                refusal.failure.message.push_str(hint);
+                refusal.failure = refusal.failure.advise(hint);
             }
             Err(Stop::Trouble(Trouble::Refused(refusal)))
         }
@@ -208,12 +208,12 @@ fn refusal(error: &ServerError, table: &Table) -> String {
 
 fn not_mapped(table: &Table) -> Failure {
     let message = format!(
-        "the index of view `{}` has no mapping for a field that was written: the mapping was changed, \
-         or an ingest pipeline or a template's `copy_to` adds the field. Remove that, or restart the \
-         sink to add missing columns",
+        "the index of view `{}` has no mapping for a field that was written: the mapping was \
+             changed, or an ingest pipeline or a template's `copy_to` adds the field",
         table.view
     );
     Failure::new("schema-conflict", message)
+        .advise("Remove that, or restart the sink to add missing columns")
 }
 
 #[cfg(test)]
@@ -344,6 +344,6 @@ mod tests {
             panic!("another row would be refused, too");
         };
         assert_eq!(refusal.failure.code, "schema-conflict");
-        assert!(refusal.failure.message.contains("an ingest pipeline"));
+        assert!(refusal.failure.text().contains("an ingest pipeline"));
     }
 }

@@ -256,10 +256,8 @@ pub(crate) fn of_all_shards(response: Response) -> Result<Response, Trouble> {
         0 => "the search timed out".to_owned(),
         _ => format!("{failed} of {total} shards failed"),
     };
-    let message = format!(
-        "the search server returned a partial result: {what}. Check `GET /_cluster/health`"
-    );
-    let failure = Failure::new("shards-failed", message);
+    let message = format!("the search server returned a partial result: {what}");
+    let failure = Failure::new("shards-failed", message).advise("Check `GET /_cluster/health`");
     Err(Trouble::MaybeProcessed(failure))
 }
 
@@ -280,7 +278,7 @@ pub(crate) fn trouble(
         false => "its message is not shown, because it may contain row values".into(),
     };
     let unblock = |how: &str| {
-        format!(". If the disk was full, free some space. If the block remains, set {how} to null")
+        format!("If the disk was full, free some space. If the block remains, set {how} to null")
     };
     let (code, hint): (_, &str) = match (status, error.kind.as_str()) {
         (_, "cluster_block_exception") => (
@@ -293,27 +291,27 @@ pub(crate) fn trouble(
         ),
         (_, "index_closed_exception") => (
             "index-closed",
-            &format!(": the index is closed. Open it with `POST /{index}/_open`"),
+            &format!("The index is closed. Open it with `POST /{index}/_open`"),
         ),
         (401, _) => (
             "unauthorized",
-            ". Check `headers` and the secret that it names",
+            "Check `headers` and the secret that it names",
         ),
         (403, _) => (
             "forbidden",
-            ". The user needs the permissions that the README of this sink lists",
+            "The user needs the permissions that the README of this sink lists",
         ),
-        (404, "") => ("not-found", ". Check `url`"),
-        (413, _) => ("request-too-large", ". Lower `max_request_bytes`"),
+        (404, "") => ("not-found", "Check `url`"),
+        (413, _) => ("request-too-large", "Lower `max_request_bytes`"),
         _ if error.reason.contains(FIELD_LIMIT) => (
             "too-many-fields",
-            ". The index would exceed its field limit. Raise the limit with `settings`, for example \
+            "The index would exceed its field limit. Raise the limit with `settings`, for example \
              `settings = { \"mapping.total_fields.limit\" = 2000 }`. Each column of type text counts \
              twice, unless `fields` gives it another type",
         ),
         _ if error.mentions(RESULT_WINDOW) => ("page-too-large", ""),
         (429, _) => ("rate-limited", ""),
-        (300..=399, _) => ("redirected", ". Redirects are not followed: check `url`"),
+        (300..=399, _) => ("redirected", "Redirects are not followed: check `url`"),
         (500.., _) => ("server-error", ""),
         _ => ("refused", ""),
     };
@@ -321,8 +319,9 @@ pub(crate) fn trouble(
         kind if is_name(kind) => format!(" ({})", shortened(kind)),
         _ => String::new(),
     };
-    let message = format!("the search server returned {status}{kind}: {text}{hint}");
-    let failure = Failure::new(code, message).retry_after_ms(pause_ms);
+    let message = format!("the search server returned {status}{kind}: {text}");
+    let mut failure = Failure::new(code, message).retry_after_ms(pause_ms);
+    failure.remedy = (!hint.is_empty()).then(|| hint.into());
     // 500 with this type is a rejected change of the cluster's state.
     let is_state_rejected = status == 500 && error.kind == "illegal_state_exception";
     match (status, code) {
@@ -339,10 +338,13 @@ pub(crate) fn trouble(
 
 /// The error for a response that cannot be parsed as the server's.
 pub(crate) fn unexpected() -> Trouble {
-    Trouble::MaybeProcessed(Failure::new(
-        "unexpected-answer",
-        "the response is truncated, or is not from OpenSearch or Elasticsearch: check `url`",
-    ))
+    Trouble::MaybeProcessed(
+        Failure::new(
+            "unexpected-answer",
+            "the response is truncated, or is not from OpenSearch or Elasticsearch",
+        )
+        .advise("check `url`"),
+    )
 }
 
 /// Whether a name from the server can stand in a message without quotes.

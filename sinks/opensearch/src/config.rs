@@ -145,25 +145,24 @@ impl Config {
             return Err(invalid("`url` must start with https:// or http://"));
         }
         if self.url.contains('@') {
-            return Err(invalid(
-                "`url` must not contain a user or password: use `headers` with a secret",
-            ));
+            return Err(invalid("`url` must not contain a user or password")
+                .advise("use `headers` with a secret"));
         }
         for (name, value) in &self.headers {
             let is_secret = value.contains("{{secret:") || value.contains("{{sign:");
             if name.eq_ignore_ascii_case("authorization") && !is_secret {
                 return Err(invalid(
-                    "`headers.authorization` must not contain the password or key itself: use \
-                     `{{secret:NAME}}` or `{{sign:NAME}}`",
-                ));
+                    "`headers.authorization` must not contain the password or key itself",
+                )
+                .advise("use `{{secret:NAME}}` or `{{sign:NAME}}`"));
             }
         }
         check_name("index", &self.index)?;
         check_name("control_index", &self.control_index())?;
         if self.control_index() == self.index {
-            return Err(invalid(
-                "`control_index` is the same as `index`: give it another name",
-            ));
+            return Err(
+                invalid("`control_index` is the same as `index`").advise("give it another name")
+            );
         }
         Ok(())
     }
@@ -183,10 +182,8 @@ impl Config {
             let alias = alias(&self.index, &view.name, views.len());
             check_name("index", &alias)?;
             if aliases.contains(&alias) || alias == self.control_index() {
-                return Err(invalid(format!(
-                    "the alias `{alias}` would be used twice: rename view `{}`",
-                    view.name
-                )));
+                return Err(invalid(format!("the alias `{alias}` would be used twice"))
+                    .advise(format!("rename view `{}`", view.name)));
             }
             aliases.push(alias);
         }

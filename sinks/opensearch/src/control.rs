@@ -167,11 +167,13 @@ impl Document {
 
     fn damaged(&self) -> Error {
         let message = format!(
-            "document `{}` of `{}` was not written by this sink: delete it to start again with a \
-             snapshot; if something else uses that index, set `control_index` to another name",
+            "document `{}` of `{}` was not written by this sink",
             self.id, self.alias
         );
-        Error::permanent("damaged-checkpoint", message)
+        Error::permanent("damaged-checkpoint", message).advise(
+            "delete it to start again with a snapshot; if something else uses that index, set \
+             `control_index` to another name",
+        )
     }
 }
 

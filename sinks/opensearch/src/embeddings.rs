@@ -9,7 +9,9 @@ use mz_sink_guest::embeddings::{
 };
 use mz_sink_guest::requests::RequestLoop;
 use mz_sink_guest::wording::mismatch;
-use mz_sink_guest::{Batch, Clock, Context, Error, Exchange, Http, Log, Sink};
+use mz_sink_guest::{
+    Batch, Clock, Context, Error, Exchange, Http, Level, Log, Sink, wording::report_finding,
+};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
@@ -52,9 +54,8 @@ impl<H: Http + Clock + Log> StoresEmbeddings for OpenSearch<H> {
         let client = Client::new(host, config);
         for transform in &transforms {
             if transform.element != Element::F32 {
-                return Err(invalid(
-                    "`transforms.element` must be `f32`: set the server's quantization in `fields`",
-                ));
+                return Err(invalid("`transforms.element` must be `f32`")
+                    .advise("set the server's quantization in `fields`"));
             }
             if !config.fields.contains_key(&transform.attribute) {
                 let field = vector_field(&client, config, transform.dimensions)?;
@@ -69,7 +70,10 @@ impl<H: Http + Clock + Log> StoresEmbeddings for OpenSearch<H> {
         if self.checkpoint()?.is_none() {
             self.document.has_index(&self.client)?;
         }
-        self.warnings()
+        for warning in self.warnings()? {
+            report_finding(self.client.host(), Level::Warn, &warning, "");
+        }
+        Ok(Vec::new())
     }
 }
 
@@ -132,9 +136,10 @@ impl<H: Http + Clock + Log> VectorStore for Indices<'_, '_, H> {
     ) -> Result<(), Unsent> {
         if self.sink.config.refused_rows == RefusedRows::Stop && vectors.refused().next().is_some()
         {
-            let message = "the embeddings service rejected the text of a row: \
-                           `mz-wasm-sink dlq show` prints its message";
-            return Err(Error::permanent("row-refused", message).into());
+            let message = "the embeddings service rejected the text of a row";
+            return Err(Error::permanent("row-refused", message)
+                .advise("`mz-wasm-sink dlq show` prints its message")
+                .into());
         }
         let chunk = vectors.to_chunk(|row| rows.binary_search(&(row as u32)).is_ok())?;
         self.sending.push(chunk, rows, batch)

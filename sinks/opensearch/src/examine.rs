@@ -6,7 +6,9 @@
 
 use std::collections::BTreeMap;
 
-use mz_sink_guest::{Clock, Error, Http, Level, Log, StoredView};
+use mz_sink_guest::{
+    Clock, Error, Http, Level, Log, StoredView, wording::log_failure, wording::warning,
+};
 use serde_json::Value;
 
 use crate::client::Trouble;
@@ -64,10 +66,8 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
         if !index.contains('{') || !index.contains('}') {
             return Ok(());
         }
-        let findings = Findings::from(invalid(format!(
-            "`index` is `{index}`, but this sink fills in no placeholders, so all rows share that one \
-             alias: use a plain name, and have readers filter by the column, which `routing` can speed up"
-        )));
+        let findings = Findings::from(invalid(format!("`index` is `{index}`, but this sink fills in no placeholders, so all rows share \
+                 that one alias")).advise("use a plain name, and have readers filter by the column, which `routing` can speed up"));
         if self.control.stored().is_none() && self.own_indices()?.is_empty() {
             return findings.refuse(self.client.host());
         }
@@ -123,9 +123,11 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
         }
         let mapping = self.tables[view].mapping_for(&stored);
         if mapping != self.tables[view].mapping {
-            let what = "this index maps numbers as `keyword`, so they sort as strings: \
-                        `mz-wasm-sink resnapshot` builds one that sorts them as numbers";
-            self.log(Level::Warn, what, &[("index", index)]);
+            let what = warning(
+                "this index maps numbers as `keyword`, so they sort as strings",
+                "`mz-wasm-sink resnapshot` builds one that sorts them as numbers",
+            );
+            log_failure(self.client.host(), Level::Warn, &what, &[("index", index)]);
         }
         let wanted = mapping["properties"].as_object();
         let changed = wanted.into_iter().flatten().filter(|(name, definition)| {

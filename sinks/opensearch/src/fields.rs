@@ -232,9 +232,10 @@ fn table(config: &Config, transforms: &[Transform], view: &View) -> Result<Table
     let view = &with_columns(view, &embedders)?;
     let id = TextKey::new(view, &view.key, MAX_ID_LEN).ok_or_else(|| {
         invalid(format!(
-            "view `{}` has no key, and a document needs an id: give the view a unique key",
+            "view `{}` has no key, and a document needs an id",
             view.name
         ))
+        .advise("give the view a unique key")
     })?;
     let mut findings = Findings::default();
     let mut properties = Map::new();
@@ -246,11 +247,13 @@ fn table(config: &Config, transforms: &[Transform], view: &View) -> Result<Table
         if let Some(why) = problem(name, is_taken) {
             // A JSON string is also a valid TOML string.
             let key = json!(column.name);
-            findings.extend(invalid(format!(
-                "column `{}` of `{}` would become the field `{name}`, {why}: set \
-                 `rename = {{ {key} = \"another_name\" }}`",
-                column.name, view.name
-            )));
+            findings.extend(
+                invalid(format!(
+                    "column `{}` of `{}` would become the field `{name}`, {why}",
+                    column.name, view.name
+                ))
+                .advise(format!("set `rename = {{ {key} = \"another_name\" }}`")),
+            );
         }
         let given = view.setting(column, |name| config.fields.get(name));
         let value_type = view.value_type(column);

@@ -1,6 +1,6 @@
 //! Collects the problems of all views and columns, so that one inspection reports each of them.
 
-use mz_sink_guest::{Error, Failure, Level, Log};
+use mz_sink_guest::{Error, Failure, Level, Log, wording::report_finding};
 
 /// The permanent errors found so far, without repeats.
 #[derive(Debug, Default)]
@@ -34,7 +34,7 @@ impl Findings {
     /// Passes each finding to the host; see "Diagnostics" in `wit/README.md`.
     pub(crate) fn report(&self, host: &impl Log, level: Level) {
         for failure in &self.0 {
-            host.log(level, &failure.message, &[("mz:finding", "")]);
+            report_finding(host, level, failure, "");
         }
     }
 }

@@ -158,10 +158,11 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
             return Ok(source);
         }
         let message = format!(
-            "the documents of `{alias}` cannot be read back, because an index template omits their key \
-             from `_source`: run `mz-wasm-sink check` for details"
+            "the documents of `{alias}` cannot be read back, because an index template omits \
+                 their key from `_source`"
         );
-        Err(Error::permanent("index-template", message))
+        Err(Error::permanent("index-template", message)
+            .advise("run `mz-wasm-sink check` for details"))
     }
 
     /// Opens a point in time that has every write so far.

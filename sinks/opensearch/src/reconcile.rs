@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use mz_sink_guest::convergent::digest;
-use mz_sink_guest::{Clock, Error, Http, Info, Level, Log};
+use mz_sink_guest::{Clock, Error, Failure, Http, Info, Level, Log, wording::warning};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -181,7 +181,7 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
         let path = format!("/{}/_settings", segment(index));
         let changed = self.client.ask("PUT", &path, &json!({ name: value }));
         if let Err(Trouble::Refused(refusal)) = &changed {
-            let why = &refusal.failure.message;
+            let why = refusal.failure.text();
             let message = format!("cannot change `{name}` of index `{index}`: {why}");
             self.log(Level::Warn, &message, &[]);
             return Ok(false);
@@ -193,7 +193,7 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
     }
 
     /// The warnings of `check` about the differences between an index and the configuration.
-    pub(crate) fn check_settings(&self, index: &Described, record: &Record) -> Vec<String> {
+    pub(crate) fn check_settings(&self, index: &Described, record: &Record) -> Vec<Failure> {
         let (edits, others) = self.edits(index, record);
         let inherited = self.inherited(index, record);
         let differs =
@@ -203,7 +203,8 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
             !record.is_complete && !is_wanted && has_prefix(name, TUNING)
         };
         let start = format!("index `{}` differs from `settings` in", index.name);
-        let warning = |names: Option<String>, then| Some(format!("{start} {}; {then}", names?));
+        let warning =
+            |names: Option<String>, remedy| Some(warning(format!("{start} {}", names?), remedy));
         let warnings = [
             warning(listed(edits.keys()), EDITED),
             warning(listed(others.keys().filter(differs)), UNCHANGED),

@@ -58,11 +58,12 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
         Err(Error::permanent(
             RESTORED,
             format!(
-                "index `{index}` of view `{}` was restored from a backup or replaced, and may lack \
-                 changes that the checkpoint covers: run `mz-wasm-sink resnapshot`",
+                "index `{index}` of view `{}` was restored from a backup or replaced, and \
+                     may lack changes that the checkpoint covers",
                 self.tables[view].view
             ),
-        ))
+        )
+        .advise("run `mz-wasm-sink resnapshot`"))
     }
 
     /// [`Self::check_restore`] for a running worker, whose checkpoint may have been restored too.

@@ -6,7 +6,8 @@ use mz_sink_guest::convergent::{
 use mz_sink_guest::embeddings::Transform;
 use mz_sink_guest::row_loss::Tallied;
 use mz_sink_guest::{
-    Batch, Clock, Context, Description, Error, Guarantee, Http, Info, Level, Log, Sink, StoredView,
+    Batch, Clock, Context, Description, Error, Failure, Guarantee, Http, Info, Level, Log, Sink,
+    StoredView, wording::log_failure,
 };
 use serde_json::json;
 
@@ -131,7 +132,7 @@ impl<H: Http + Clock + Log> Sink for OpenSearch<H> {
         if self.purpose == Purpose::Changes && !std::mem::replace(&mut self.has_committed, true) {
             // The batch is committed, so a failed inspection must not fail the write.
             for warning in self.warnings().unwrap_or_default() {
-                self.log(Level::Warn, &warning, &[]);
+                log_failure(self.client.host(), Level::Warn, &warning, &[]);
             }
         }
         Ok(())
@@ -280,10 +281,11 @@ impl<H: Http + Clock + Log> Target for OpenSearch<H> {
     fn unnamed(&self, view: usize) -> Error {
         let message = format!(
             "the checkpoint names no index for view `{}`, which was loaded before: the \
-             control document was edited manually. Restore the index name, or {START_AGAIN}",
-            self.tables[view].view,
+                 control document was edited manually",
+            self.tables[view].view
         );
         Error::permanent("no-incarnation", message)
+            .advise(format!("Restore the index name, or {START_AGAIN}"))
     }
 }
 
@@ -343,7 +345,7 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
     }
 
     /// The problems of the target that do not stop the sink.
-    pub(crate) fn warnings(&self) -> Result<Vec<String>, Error> {
+    pub(crate) fn warnings(&self) -> Result<Vec<Failure>, Error> {
         Ok([self.check_templates()?, self.check_indices()?].concat())
     }
 
@@ -464,11 +466,12 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
     /// The error for documents that were written with other fields.
     pub(crate) fn unfit(&self, view: usize, why: &str) -> Error {
         let message = format!(
-            "the stored documents of view `{}` do not fit the configured fields: {why}. If you \
-             changed `fields`, change it back; otherwise run `mz-wasm-sink resnapshot`",
-            self.tables[view].view,
+            "the stored documents of view `{}` do not fit the configured fields: {why}",
+            self.tables[view].view
         );
-        Error::permanent("schema-conflict", message)
+        Error::permanent("schema-conflict", message).advise(
+            "If you changed `fields`, change it back; otherwise run `mz-wasm-sink resnapshot`",
+        )
     }
 
     /// Adds the fields of new columns, unless the batch replaces the index. Fails if the index cannot be

@@ -5,7 +5,7 @@
 //! | aliases | removed | attached while readers use it, without tombstones |
 //! | `_source` | overridden | kept, because it may be deliberate; `check` warns |
 
-use mz_sink_guest::{Clock, Error, Http, Info, Log};
+use mz_sink_guest::{Clock, Error, Failure, Http, Info, Log, wording::warning};
 use serde_json::{Value, json};
 
 use crate::client::{Client, Trouble};
@@ -46,11 +46,13 @@ fn named(templates: &[Template]) -> String {
 
 fn drops_checkpoint(templates: &[Template], then: &str) -> Error {
     let message = format!(
-        "the `_source` settings of {} keep the control index from storing the checkpoint. Set \
-         `control_index` to a name that the template does not match, or remove those settings{then}",
+        "the `_source` settings of {} keep the control index from storing the checkpoint",
         named(templates)
     );
-    Error::permanent("index-template", message)
+    Error::permanent("index-template", message).advise(format!(
+        "Set `control_index` to a name that the template does not match, or remove those \
+             settings{then}"
+    ))
 }
 
 impl<H: Http> Client<H> {
@@ -147,7 +149,7 @@ impl<H: Http> Client<H> {
 
 impl<H: Http + Clock + Log> OpenSearch<H> {
     /// The warnings of `check` about what templates have done, or would do to new indices.
-    pub(crate) fn check_templates(&self) -> Result<Vec<String>, Error> {
+    pub(crate) fn check_templates(&self) -> Result<Vec<Failure>, Error> {
         let mut warnings = Vec::from_iter(self.check_control_templates()?);
         for (view, active) in self.control.incarnations().active.into_iter().enumerate() {
             let index = active.unwrap_or_else(|| self.names[view].name(&Info::default(), ""));
@@ -163,20 +165,14 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
             let is_dropped = |field: &&str| filters.iter().any(|filter| !filter.keeps(field));
             let dropped = Vec::from_iter(fields.filter(is_dropped));
             if !dropped.is_empty() {
-                warnings.push(format!(
-                    "{} omits `{}` from the `_source` of `{}`, so neither readers nor `verify` get \
-                     those values; unless that is intended, change the template and run \
-                     `mz-wasm-sink resnapshot`",
-                    named(&templates),
-                    dropped.join("`, `"),
-                    self.aliases[view],
-                ));
+                warnings.push(warning(format!("{} omits `{}` from the `_source` of `{}`, so neither readers nor `verify` \
+                     get those values", named(&templates), dropped.join("`, `"), self.aliases[view]), "unless that is intended, change the template and run `mz-wasm-sink resnapshot`"));
             }
         }
         Ok(warnings)
     }
 
-    fn check_control_templates(&self) -> Result<Option<String>, Error> {
+    fn check_control_templates(&self) -> Result<Option<Failure>, Error> {
         let alias = &self.owner.control;
         let Some(index) = self.client.control_index(alias)? else {
             let mut templates = self.client.templates(&control_index_name(alias, ""));
@@ -194,12 +190,16 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
         let aliases: Vec<_> = index.aliases.into_keys().collect();
         Ok((!aliases.is_empty()).then(|| {
             let name = &index.name;
-let aliases = aliases.join(",");
-            format!(
-                "the alias `{aliases}`, probably from {}, shows readers the checkpoint; send \
-                 `DELETE /{name}/_alias/{aliases}`, and run `mz-wasm-sink resnapshot` if it also shows \
-                 tombstones",
-                named(&self.client.templates(name)),
+            let aliases = aliases.join(",");
+            warning(
+                format!(
+                    "the alias `{aliases}`, probably from {}, shows readers the checkpoint",
+                    named(&self.client.templates(name))
+                ),
+                format!(
+                    "send `DELETE /{name}/_alias/{aliases}`, and run `mz-wasm-sink resnapshot` \
+                     if it also shows tombstones"
+                ),
             )
         }))
     }

@@ -6,7 +6,7 @@
 //! an older release has left none, and a role that does not own the table cannot write one.
 
 use mz_sink_guest::postgres::{Postgres, Statement, Transaction, Value};
-use mz_sink_guest::{Error, Info, Log, Result, StoredView};
+use mz_sink_guest::{Error, Failure, Info, Log, Result, StoredView};
 
 use crate::catalog::Relation;
 use crate::checkpoint::{self, OtherSink};
@@ -97,15 +97,10 @@ impl<H: Postgres + Log> TableSink<H> {
         self.tables.iter().zip(relations).find_map(|(table, found)| {
             let owner = mark::owner(found).filter(|owner| *owner != self.checkpoint.identity)?;
             let view = StoredView::find(stored, &table.view)?;
-            let message = format!(
-                "the sink {:?} has taken over the table {}, so this sink has stopped writing. Remove it \
-                 with `retire`, which keeps that table. To take the table back, use \
-                 `retire --keep-data`, and start this sink with `on_existing = \"replace\"`",
-                checkpoint::sink_id(owner),
-                table.sql
-            );
+            let message = format!("the sink {:?} has taken over the table {}, so this sink has stopped writing", checkpoint::sink_id(owner), table.sql);
             (former::had_table(&view, &table.name) != Some(false))
-                .then(|| Error::permanent("table-taken-over", message))
+                .then(|| Error::permanent("table-taken-over", message).advise("Remove it with `retire`, which keeps that table. To take the table back, use \
+                 `retire --keep-data`, and start this sink with `on_existing = \"replace\"`"))
         })
     }
 
@@ -133,7 +128,7 @@ impl<H: Postgres + Log> TableSink<H> {
                 "belongs to the sink {:?}, whose checkpoint this role may not use",
                 checkpoint::sink_id(owner)
             );
-            return Err(refused(taken(table, &problem, "")));
+            return Err(Error::Permanent(taken(table, &problem)));
         }
         for rival in &rivals {
             let is_successor = object.is_some() && rival.object(&table.name) == object;
@@ -141,15 +136,17 @@ impl<H: Postgres + Log> TableSink<H> {
             if self.config.on_existing == OnExisting::Refuse
                 || self.missing.is_some() && object.is_some() && !is_successor
             {
-                return Err(refused(self.taken_by(table, rival, is_successor)));
+                return Err(Error::Permanent(self.taken_by(table, rival, is_successor)));
             }
         }
         if !found.is_owned && (owner.is_some() || !rivals.is_empty()) {
             let advice = format!(
-                " This role does not own the table, so it cannot record a takeover. For that, run {}",
+                "This role does not own the table, so it cannot record a takeover. For that, run {}",
                 mark::set_owner(&table.sql, found, own)
             );
-            return Err(refused(taken(table, "belongs to another sink", &advice)));
+            return Err(Error::Permanent(
+                taken(table, "belongs to another sink").advise(advice),
+            ));
         }
         if object.is_some() {
             for rival in rivals.iter() {
@@ -211,34 +208,34 @@ impl<H: Postgres + Log> TableSink<H> {
     pub(crate) fn check_tenant(&self, table: &Table, owner: &str) -> Result {
         let own = tenant(&self.checkpoint.sink_id);
         if own.is_some() && own != tenant(checkpoint::sink_id(owner)) {
-            return Err(refused(taken(
+            return Err(Error::Permanent(taken(
                 table,
                 "belongs to a sink of another tenant",
-                "",
             )));
         }
         Ok(())
     }
 
     /// The message for a table that `rival` writes. Only a successor is advised to take it over.
-    pub(crate) fn taken_by(&self, table: &Table, rival: &OtherSink, is_successor: bool) -> String {
-        let mut advice = String::new();
-        let mut views = rival.views.iter();
-        if views.any(|view| view.setting_digests.is_none()) {
-            advice += " If that sink has a `name` for its table, start it once with this release.";
-        }
-        if is_successor {
-            advice +=
-                " To take the table over and stop that sink, set `on_existing = \"replace\"`.";
-        }
-        advice += &format!(
-            " If that sink is no longer used, run DELETE FROM {} WHERE sink_id = {}",
-            qualified(&self.config.schema, &rival.table),
-            literal(&rival.sink_id)
-        );
+    pub(crate) fn taken_by(&self, table: &Table, rival: &OtherSink, is_successor: bool) -> Failure {
         let object = rival.object(&table.name).map_or("a view", String::as_str);
         let problem = format!("is written from {object} by the sink {:?}", rival.sink_id);
-        taken(table, &problem, &advice)
+        let mut failure = taken(table, &problem);
+        let mut views = rival.views.iter();
+        if views.any(|view| view.setting_digests.is_none()) {
+            failure = failure
+                .advise("If that sink has a `name` for its table, start it once with this release");
+        }
+        if is_successor {
+            failure = failure.advise(
+                "To take the table over and stop that sink, set `on_existing = \"replace\"`",
+            );
+        }
+        failure.advise(format!(
+            "If that sink is no longer used, run DELETE FROM {} WHERE sink_id = {}",
+            qualified(&self.config.schema, &rival.table),
+            literal(&rival.sink_id)
+        ))
     }
 }
 
@@ -254,14 +251,9 @@ fn tenant(sink_id: &str) -> Option<&str> {
     Some(sink_id.split_once('.')?.0)
 }
 
-fn taken(table: &Table, problem: &str, advice: &str) -> String {
-    format!(
-        "the table {} {problem}: set another `name` in [sink.tables.{:?}], or another `schema` in \
-         [sink].{advice}",
-        table.sql, table.view
-    )
-}
-
-fn refused(message: String) -> Error {
-    Error::permanent("table-taken", message)
+fn taken(table: &Table, problem: &str) -> Failure {
+    Failure::new("table-taken", format!("the table {} {problem}", table.sql)).advise(format!(
+        "set another `name` in [sink.tables.{:?}], or another `schema` in [sink]",
+        table.view
+    ))
 }

@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 
 use mz_sink_guest::postgres::{Postgres, Transaction};
-use mz_sink_guest::{Error, Info, Level, Log, Result};
+use mz_sink_guest::{Error, Info, Level, Log, Result, wording::log_failure, wording::warning};
 
 use crate::catalog::{Column, Partition, Relation};
 use crate::finding::{self, Finding};
@@ -52,9 +52,8 @@ impl<H: Postgres + Log> TableSink<H> {
         self.occupancy = None;
         if let Some(table) = dropped {
             let name = &table.sql;
-            return Err(table_changed(&format!(
-                "{name} no longer exists. Start the sink again to see how to recover"
-            )));
+            return Err(table_changed(&format!("{name} no longer exists"))
+                .advise("Start the sink again to see how to recover"));
         }
         // A REVOKE also changes the fingerprint, but is reported as a missing privilege.
         for (table, found) in self.tables.iter().zip(&relations) {
@@ -63,7 +62,10 @@ impl<H: Postgres + Log> TableSink<H> {
         let adopted = self.adopt(new_tables(&self.config, &self.views)?, relations, &[]);
         self.report_standing_suspicion();
         match adopted.and_then(|()| self.missing.clone().map_or(Ok(()), Err)) {
-            Err(Error::Permanent(failure)) => Err(table_changed(&failure.message)),
+            Err(Error::Permanent(failure)) => {
+                let error = table_changed(&failure.message);
+                Err(failure.remedy.into_iter().fold(error, Error::advise))
+            }
             other => other,
         }
     }
@@ -151,13 +153,15 @@ impl<H: Postgres + Log> TableSink<H> {
             return self.marks_lost(table, column);
         }
         let message = format!(
-            "{} was truncated or emptied, or it or one of its columns or partitions was dropped and created again, so \
-             earlier data may be missing. To fill it, use `mz-wasm-sink resnapshot`, or `verify --repair`. \
-             If it has all its data, run {}",
-            table.sql,
-            self.checkpoint.accept(&table.name)
+            "{} was truncated or emptied, or it or one of its columns or partitions was \
+                 dropped and created again, so earlier data may be missing",
+            table.sql
         );
-        Finding::error("table-changed", message)
+        Finding::error("table-changed", message).advise(format!(
+            "To fill it, use `mz-wasm-sink resnapshot`, or `verify --repair`. If it has all \
+                 its data, run {}",
+            self.checkpoint.accept(&table.name)
+        ))
     }
 
     /// Reports the tables that will stop the sink at its next commit, which for a scheduled view can be
@@ -165,9 +169,16 @@ impl<H: Postgres + Log> TableSink<H> {
     pub(crate) fn report_recreated(&self, stored: Option<&str>) {
         for at in &self.recreated {
             if self.is_current(*at, stored) {
-                let message = "a table has lost data, and needs a new snapshot; to take one, run \
-                               `mz-wasm-sink resnapshot`";
-                self.warn(message, &[("table", &self.tables[*at].sql)]);
+                let lost = warning(
+                    "a table has lost data, and needs a new snapshot",
+                    "to take one, run `mz-wasm-sink resnapshot`",
+                );
+                log_failure(
+                    &self.host,
+                    Level::Warn,
+                    &lost,
+                    &[("table", &self.tables[*at].sql)],
+                );
                 self.needs_snapshot(*at).report(&self.host);
             }
         }

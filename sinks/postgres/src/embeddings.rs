@@ -140,12 +140,14 @@ impl<H: Postgres + Log> TableSink<H> {
                 let sql = &table.sql;
                 if self.has_values(sql, column)? {
                     let message = format!(
-                        "the column {name} of the table {sql} has values that no transform wrote. \
-                         To keep them, choose another `attribute`. To replace them, run ALTER \
-                         TABLE {sql} ADD COLUMN {} text",
-                        hash.sql
+                        "the column {name} of the table {sql} has values that no transform \
+                             wrote"
                     );
-                    return Err(Error::permanent("column-taken", message));
+                    return Err(Error::permanent("column-taken", message).advise(format!(
+                        "To keep them, choose another `attribute`. To replace them, run \
+                             ALTER TABLE {sql} ADD COLUMN {} text",
+                        hash.sql
+                    )));
                 }
             }
         }

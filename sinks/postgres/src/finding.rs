@@ -1,13 +1,13 @@
 //! A problem of the target, and the statement that fixes it.
 
-use mz_sink_guest::{Error, Level, Log, Result};
+use mz_sink_guest::{Error, Failure, Level, Log, Result, wording::report_finding};
 
 /// A problem of the target.
 #[derive(Debug)]
 pub(crate) struct Finding {
     pub severity: Severity,
-    code: String,
-    pub message: String,
+    /// The problem and its remedy.
+    pub failure: Failure,
     /// SQL that fixes the problem. It changes no rows, and keeps the rules that the application relies on.
     pub fix: Option<String>,
     /// A query that returns true if rows of the table would make the fix fail.
@@ -25,29 +25,31 @@ pub(crate) enum Severity {
 }
 
 impl Finding {
-    pub fn error(code: &str, message: String) -> Self {
+    pub fn error(code: &str, message: impl Into<String>) -> Self {
         Self {
             severity: Severity::Error,
-            code: code.into(),
-            message,
+            failure: Failure::new(code, message),
             fix: None,
             obstacle: None,
         }
     }
 
     /// The finding for a table that the sink refuses.
-    pub fn misfit(message: String) -> Self {
+    pub fn misfit(message: impl Into<String>) -> Self {
         Self::error("table-does-not-fit", message)
     }
 
-    pub fn warning(message: String) -> Self {
+    pub fn warning(message: impl Into<String>) -> Self {
         Self::error("", message).with_severity(Severity::Warning)
     }
 
     /// Converts the result of a check. Fails if the check could not be completed.
     pub fn of<T>(checked: Result<T>) -> Result<Option<Self>> {
         match checked {
-            Err(Error::Permanent(failure)) => Ok(Some(Self::error(&failure.code, failure.message))),
+            Err(Error::Permanent(failure)) => Ok(Some(Self {
+                failure,
+                ..Self::error("", String::new())
+            })),
             other => other.map(|_| None),
         }
     }
@@ -57,10 +59,20 @@ impl Finding {
     }
 
     /// Sets the fix, and appends it to the message.
-    pub fn fixed_by(mut self, sql: String) -> Self {
-        self.message += &format!("; run {sql}");
-        self.fix = Some(sql);
-        self
+    pub fn fixed_by(self, sql: String) -> Self {
+        let remedy = format!("run {sql}");
+        Self {
+            fix: Some(sql),
+            ..self.advise(remedy)
+        }
+    }
+
+    /// Adds a remedy.
+    pub fn advise(self, remedy: impl Into<String>) -> Self {
+        Self {
+            failure: self.failure.advise(remedy),
+            ..self
+        }
     }
 
     /// Passes the finding to the host; see "Diagnostics" in `wit/README.md`.
@@ -70,13 +82,13 @@ impl Finding {
             Severity::MissingColumns | Severity::Error => Level::Error,
         };
         let fix = self.fix.as_deref().unwrap_or_default();
-        host.log(level, &self.message, &[("mz:finding", fix)]);
+        report_finding(host, level, &self.failure, fix);
     }
 }
 
 impl From<Finding> for Error {
     fn from(finding: Finding) -> Self {
-        Error::permanent(finding.code, finding.message)
+        Error::Permanent(finding.failure)
     }
 }
 

@@ -100,11 +100,12 @@ pub(crate) fn check(table: &mut Table, view: &View, found: &Relation) -> Vec<Fin
 /// Returns the problems of a table that may or may not stop a later write.
 pub(crate) fn warnings(table: &Table, found: &Relation) -> Vec<Finding> {
     let mut warnings = Vec::from_iter(found.write_rules.iter().map(|rule| {
-        format!(
-            "the table {} has the rule {rule:?}, with which PostgreSQL refuses an upsert, so the sink can \
-             write only snapshots; replace the rule by a trigger",
+        Finding::warning(format!(
+            "the table {} has the rule {rule:?}, with which PostgreSQL refuses an upsert, so \
+                 the sink can write only snapshots",
             table.sql
-        )
+        ))
+        .advise("replace the rule by a trigger")
     }));
     let delete_rules = if table.soft_delete.is_none() {
         &found.delete_rules[..]
@@ -112,32 +113,34 @@ pub(crate) fn warnings(table: &Table, found: &Relation) -> Vec<Finding> {
         &[]
     };
     warnings.extend(delete_rules.iter().map(|rule| {
-        format!(
-            "the table {} has the rule {rule:?}, which replaces a DELETE, so a row that leaves the view \
-             may stay; drop the rule, or set `soft_delete_column` in [sink] to keep such rows",
+        Finding::warning(format!(
+            "the table {} has the rule {rule:?}, which replaces a DELETE, so a row that \
+                 leaves the view may stay",
             table.sql
-        )
+        ))
+        .advise("drop the rule, or set `soft_delete_column` in [sink] to keep such rows")
     }));
     warnings.extend(found.triggers.iter().filter(|trigger| trigger.moves_rows).map(|trigger| {
-        format!(
-            "the trigger {:?} of the table {} seems to move inserts to another table. Such a row counts as \
-             refused, because every snapshot would duplicate it; use PARTITION BY instead",
-            trigger.name, table.sql
-        )
+        Finding::warning(format!("the trigger {:?} of the table {} seems to move inserts to another table. Such a \
+                 row counts as refused, because every snapshot would duplicate it", trigger.name, table.sql)).advise("use PARTITION BY instead")
     }));
     if let Some(trigger) = table.insert_triggers.first() {
         let required = extras(table, found)
             .into_iter()
             .filter(|extra| is_required(extra));
         warnings.extend(required.map(|extra| {
-            format!(
-                "the column {:?} of the table {} is not in the view, is NOT NULL and has no default; add \
-                 a default, unless a trigger such as {:?} fills it",
-                extra.name, table.sql, trigger
-            )
+            Finding::warning(format!(
+                "the column {:?} of the table {} is not in the view, is NOT NULL and has no \
+                     default",
+                extra.name, table.sql
+            ))
+            .advise(format!(
+                "add a default, unless a trigger such as {:?} fills it",
+                trigger
+            ))
         }));
     }
-    Vec::from_iter(warnings.into_iter().map(Finding::warning))
+    warnings
 }
 
 /// The columns that the sink does not write.
@@ -196,10 +199,8 @@ fn missing_columns(table: &Table, view: &View, found: &Relation) -> Option<Findi
         "the table {} lacks columns of the view {:?}",
         table.sql, table.view
     );
-    let mut finding =
-        Finding::misfit(problem).fixed_by(format!("ALTER TABLE {} {actions}", table.sql));
-    finding.message += ". If the sink has already written rows, also run `mz-wasm-sink resnapshot` to fill these columns";
-    Some(finding)
+    let finding = Finding::misfit(problem).fixed_by(format!("ALTER TABLE {} {actions}", table.sql));
+    Some(finding.advise("If the sink has already written rows, also run `mz-wasm-sink resnapshot` to fill these columns"))
 }
 
 /// The finding for a view with the constant key, if the primary key of its table is on columns of the view.
@@ -216,17 +217,22 @@ fn lacks_constant_key(
     let nullable = columns.iter().map(|name| drop_not_null(&quoted(name)));
     let sql = &table.sql;
     let key = table.key_sql();
-    Some(Finding::misfit(format!(
-        "the view {:?} has at most one row and the constant key {key}, which the table {sql} lacks. To keep \
-         the table as it is, pass --key {}={} or set that key in the configuration. To update one lasting row, \
-         whose values can be NULL, run ALTER TABLE {sql} DROP CONSTRAINT {}, {}, {add_columns}, \
-         ADD PRIMARY KEY ({key})",
-        table.view,
-        table.view,
-        own_key.join(","),
-        quoted(constraint),
-        Vec::from_iter(nullable).join(", ")
-    )))
+    Some(
+        Finding::misfit(format!(
+            "the view {:?} has at most one row and the constant key {key}, which the table {sql} \
+             lacks",
+            table.view
+        ))
+        .advise(format!(
+            "To keep the table as it is, pass --key {}={} or set that key in the configuration. \
+             To update one lasting row, whose values can be NULL, run ALTER TABLE {sql} DROP \
+             CONSTRAINT {}, {}, {add_columns}, ADD PRIMARY KEY ({key})",
+            table.view,
+            own_key.join(","),
+            quoted(constraint),
+            Vec::from_iter(nullable).join(", ")
+        )),
+    )
 }
 
 /// Checks that an insert can fill a column that the sink does not write.
@@ -257,7 +263,7 @@ fn check_extra(
         } else {
             "add a default that differs for each row, or add the column to the view"
         };
-        return Some(Finding::misfit(format!("{problem}; {advice}")));
+        return Some(Finding::misfit(problem).advise(advice));
     }
     let mut denied = found.denied_sequences.iter();
     let (_, sequence) = denied.find(|(number, _)| *number == extra.number)?;
@@ -276,8 +282,8 @@ pub(crate) fn check_relation(name: &str, found: &Relation, remedy: &str) -> Vec<
         _ => Some("not a table"),
     };
     if let Some(kind) = kind {
-        let message = format!("{name} is {kind}, and the sink needs a table; {remedy}");
-        return vec![Finding::misfit(message)];
+        let message = format!("{name} is {kind}, and the sink needs a table");
+        return vec![Finding::misfit(message).advise(remedy)];
     }
     let unlogged = found.is_unlogged.then(|| {
         let problem = format!("the table {name} is UNLOGGED, so a server crash would empty it");
@@ -285,10 +291,11 @@ pub(crate) fn check_relation(name: &str, found: &Relation, remedy: &str) -> Vec<
     });
     let hidden = found.has_row_security.then(|| {
         Finding::misfit(format!(
-            "row-level security of the table {name} applies to the role {:?}, so the sink would not \
-             see all rows; use the owner of the table, or a role with BYPASSRLS",
+            "row-level security of the table {name} applies to the role {:?}, so the sink \
+                 would not see all rows",
             found.role
         ))
+        .advise("use the owner of the table, or a role with BYPASSRLS")
     });
     let denied = missing_grant("table-does-not-fit", name, found);
     Vec::from_iter([unlogged, denied, hidden].into_iter().flatten())
@@ -313,8 +320,11 @@ fn check_column(
     let sql = &column.sql;
     if there.is_generated {
         return Err(Finding::misfit(format!(
-            "the column {name:?} of the table {table} is computed (GENERATED ALWAYS); leave it out of the \
-             view, choose another column with `rename`, or run ALTER TABLE {table} ALTER COLUMN {sql} DROP EXPRESSION"
+            "the column {name:?} of the table {table} is computed (GENERATED ALWAYS)"
+        ))
+        .advise(format!(
+            "leave it out of the view, choose another column with `rename`, or run ALTER \
+                 TABLE {table} ALTER COLUMN {sql} DROP EXPRESSION"
         )));
     }
     if there.is_always_identity && !is_key {

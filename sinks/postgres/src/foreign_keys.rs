@@ -44,12 +44,15 @@ pub(crate) fn check(tables: &mut [Table], found: &[Relation]) -> Vec<Finding> {
             .filter(|key| of_sink(key.to).is_none())
             .filter_map(|key| Some((key, of_sink(key.from)?)))
         {
-            findings.push(Finding::misfit(format!(
-                "a change of {} can cascade through tables that the sink does not write, and from \
-                 there through the foreign key {:?} into {}, which would then differ from its view; \
-                 recreate this foreign key with NO ACTION and DEFERRABLE",
-                parent.sql, key.name, tables[child].sql
-            )));
+            findings.push(
+                Finding::misfit(format!(
+                    "a change of {} can cascade through tables that the sink does not write, and \
+                     from there through the foreign key {:?} into {}, which would then differ \
+                     from its view",
+                    parent.sql, key.name, tables[child].sql
+                ))
+                .advise("recreate this foreign key with NO ACTION and DEFERRABLE"),
+            );
         }
         tables[at].children = children;
     }
@@ -126,8 +129,13 @@ fn check_actions(
         ("but not to its key", format!("refer to ({names})"))
     };
     let subject = subject(parent, key);
-    Some(Finding::misfit(format!(
-        "{subject}, {problem}. Its ON {event} action could affect rows whose parent is still in the \
-         view; recreate it with ON {event} NO ACTION and DEFERRABLE, or {remedy}"
-    )))
+    Some(
+        Finding::misfit(format!(
+            "{subject}, {problem}. Its ON {event} action could affect rows whose parent is still \
+             in the view"
+        ))
+        .advise(format!(
+            "recreate it with ON {event} NO ACTION and DEFERRABLE, or {remedy}"
+        )),
+    )
 }

@@ -164,10 +164,13 @@ impl<H: Postgres + Log> TableSink<H> {
         if lacks_grant
             && matches!(&error, Error::Permanent(failure) if failure.code == "missing-privilege")
         {
-            return Ok(Some(Finding::warning(format!(
-                "the changes of the table {} depend on its rows; repeat `check` once the role may read them",
-                table.sql
-            ))));
+            return Ok(Some(
+                Finding::warning(format!(
+                    "the changes of the table {} depend on its rows",
+                    table.sql
+                ))
+                .advise("repeat `check` once the role may read them"),
+            ));
         }
         Finding::of::<()>(Err(self.with_grant(error)))
     }
@@ -244,11 +247,12 @@ impl<H: Postgres + Log> TableSink<H> {
                 finding.fix = None;
                 findings.push(finding);
                 finding = Finding::misfit(format!(
-                    "the table {} has rows whose key ({}) is duplicated or NULL, so it cannot get the \
-                     constraint yet; correct those rows, or move them to another table",
+                    "the table {} has rows whose key ({}) is duplicated or NULL, so it \
+                         cannot get the constraint yet",
                     table.sql,
                     table.key_sql()
-                ));
+                ))
+                .advise("correct those rows, or move them to another table");
             }
             findings.push(finding);
         }

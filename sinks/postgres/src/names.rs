@@ -35,6 +35,6 @@ pub(crate) fn check(what: &str, name: &str, remedy: &str) -> Result<(), Error> {
     } else {
         return Ok(());
     };
-    let message = format!("the name {name:?} of {what} {problem}: {remedy}");
-    Err(Error::permanent("invalid-name", message))
+    let message = format!("the name {name:?} of {what} {problem}");
+    Err(Error::permanent("invalid-name", message).advise(remedy))
 }

@@ -144,14 +144,16 @@ impl<H: Postgres + Log> TableSink<H> {
             if !is_own && self.has_values(&table.sql, column)? {
                 let name = quoted(&column.name);
                 let message = format!(
-                    "the column {name} of the table {} has values that the sink did not write, and the column \
-                     {source:?} of the view would replace them. To keep them, rename your column, or \
-                     choose another one with `rename` in [sink.tables.{:?}]. To discard them, run {}",
-                    table.sql,
+                    "the column {name} of the table {} has values that the sink did not \
+                         write, and the column {source:?} of the view would replace them",
+                    table.sql
+                );
+                return Err(Error::permanent("column-taken", message).advise(format!(
+                    "To keep them, rename your column, or choose another one with `rename` \
+                         in [sink.tables.{:?}]. To discard them, run {}",
                     table.view,
                     mark::statement(&table.sql, column, &column.ty.sql())
-                );
-                return Err(Error::permanent("column-taken", message));
+                )));
             }
         }
         Ok(())
@@ -179,12 +181,12 @@ impl<H: Postgres + Log> TableSink<H> {
                 continue;
             };
             if stored.is_some() {
-                let message = format!(
-                    "{}. Only if both sinks read the same object: {}",
-                    self.taken_by(table, rival, false),
-                    failure.message
+                let otherwise = format!(
+                    "Only if both sinks read the same object: {}",
+                    failure.text()
                 );
-                return Err(Error::permanent("table-taken", message));
+                let taken = self.taken_by(table, rival, false);
+                return Err(Error::Permanent(taken.advise(otherwise)));
             }
             let message = "the sink cannot start: another sink id writes its table";
             let fields = [("table", &*table.sql), ("other_sink_id", &rival.sink_id)];

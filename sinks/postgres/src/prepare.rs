@@ -142,11 +142,16 @@ impl<H: Postgres + Log> TableSink<H> {
             }
             if !is_readable {
                 let natural = column.form.sql_type();
-                findings.push(Finding::misfit(format!(
-                    "the column {:?} of the table {} has the type {}, into which PostgreSQL cannot \
-                     read a value of the type {natural}; change it to {natural}, or cast the value in the view",
-                    column.name, table.sql, column.declared_type
-                )));
+                findings.push(
+                    Finding::misfit(format!(
+                        "the column {:?} of the table {} has the type {}, into which PostgreSQL \
+                         cannot read a value of the type {natural}",
+                        column.name, table.sql, column.declared_type
+                    ))
+                    .advise(format!(
+                        "change it to {natural}, or cast the value in the view"
+                    )),
+                );
             }
         }
         Ok(findings)
@@ -163,23 +168,27 @@ impl<H: Postgres + Log> TableSink<H> {
                 .all(|c| c.is_alphanumeric() || "_ .,()[]\"".contains(c));
             if !is_name || !self.accepts("SELECT to_regtype($1) IS NOT NULL", ty)? {
                 let message = format!(
-                    "`types` in [sink.tables.{:?}] sets the column {column:?} to {ty:?}, and the \
-                     database has no such type: correct it, or install its extension, for example with \
-                     CREATE EXTENSION vector",
+                    "`types` in [sink.tables.{:?}] sets the column {column:?} to {ty:?}, and \
+                         the database has no such type",
                     table.view
                 );
-                return Err(Error::permanent("no-type", message));
+                return Err(Error::permanent("no-type", message).advise(
+                    "correct it, or install its extension, for example with CREATE EXTENSION \
+                     vector",
+                ));
             }
         }
         for (column, _) in table.embedding_columns() {
             let ty = &column.declared_type;
             if !self.accepts("SELECT to_regtype($1) IS NOT NULL", ty)? {
                 let message = format!(
-                    "the embeddings in {:?} need the type {ty}, which the database lacks: run CREATE \
-                     EXTENSION vector, and make sure that its schema is in the role's search_path",
+                    "the embeddings in {:?} need the type {ty}, which the database lacks",
                     column.name
                 );
-                return Err(Error::permanent("no-type", message));
+                return Err(Error::permanent("no-type", message).advise(
+                    "run CREATE EXTENSION vector, and make sure that its schema is in the role's \
+                     search_path",
+                ));
             }
         }
         Ok(())
@@ -247,13 +256,14 @@ impl<H: Postgres + Log> TableSink<H> {
                 ""
             };
             let message = format!(
-                "the table {} no longer exists, but this sink's checkpoint does. To start \
-                 over with a snapshot, {replace}run DELETE FROM {} WHERE sink_id = {}",
-                table.sql,
+                "the table {} no longer exists, but this sink's checkpoint does",
+                table.sql
+            );
+            return Err(Error::permanent("table-gone", message).advise(format!(
+                "To start over with a snapshot, {replace}run DELETE FROM {} WHERE sink_id = {}",
                 self.checkpoint.table,
                 names::literal(&self.checkpoint.sink_id)
-            );
-            return Err(Error::permanent("table-gone", message));
+            )));
         }
         self.check_creatable(table)?;
         let mark = mark::set_creator(&table.sql, &self.checkpoint.identity, false);
@@ -315,7 +325,7 @@ impl<H: Postgres + Log> TableSink<H> {
         Ok(grant.text().map(|grant| {
             let problem = "the role may not create temporary tables, which the sink needs for every snapshot \
                            after its first, such as after a restart or a schema change";
-            let finding = Finding::error("missing-privilege", problem.into());
+            let finding = Finding::error("missing-privilege", problem);
             finding.with_severity(Severity::Warning).fixed_by(grant.into())
         }))
     }
@@ -381,9 +391,7 @@ impl<H: Postgres + Log> TableSink<H> {
 
 /// The error for a missing table of a deployed sink.
 pub(crate) fn gone(table: &Table) -> Error {
-    let message = format!(
-        "the table {} does not exist: run `mz-wasm-sink resnapshot` to create and fill it",
-        table.sql
-    );
+    let message = format!("the table {} does not exist", table.sql);
     Error::permanent("table-gone", message)
+        .advise("run `mz-wasm-sink resnapshot` to create and fill it")
 }

@@ -128,9 +128,10 @@ pub(crate) fn reason(refusal: &Refusal) -> String {
 
 /// The error for a server that cannot be written to. The host reconnects before it retries.
 pub(crate) fn read_only() -> Error {
-    let message = "the server is read-only: it is a standby, or `default_transaction_read_only` is on. \
-                   Connect to the primary, or list all hosts in the URL";
+    let message =
+        "the server is read-only: it is a standby, or `default_transaction_read_only` is on";
     Error::retryable("read-only", message)
+        .advise("Connect to the primary, or list all hosts in the URL")
 }
 
 /// The error of a write that the database refuses for good. `place` has the table and the column, if known.
@@ -142,9 +143,10 @@ pub(crate) fn of_write(
     if !is_about_rows(&refusal) {
         return error(refusal);
     }
-    let (advice, limit) = if is_collision(&refusal) {
+    let (cause, remedy, limit) = if is_collision(&refusal) {
         (
-            ", because another row has the same values. If rows swap such values, make the constraint \
+            ", because another row has the same values",
+            "If rows swap such values, make the constraint \
              DEFERRABLE: for an expression or partial index, use EXCLUDE ((expression) WITH =) WHERE \
              (condition) DEFERRABLE. A foreign key to these columns must first be dropped, or reference \
              the primary key. Otherwise, correct the rows and run `mz-wasm-sink resnapshot`",
@@ -152,19 +154,22 @@ pub(crate) fn of_write(
         )
     } else if lacks_partition(&refusal) {
         (
-            ". Create a partition for it, and start the sink again",
+            "",
+            "Create a partition for it, and start the sink again",
             "the change is a delete",
         )
     } else if is_of_foreign_key(&refusal) {
         (
-            ": its parent is missing, or it is still referenced. Remove the rows that reference it, \
+            ": its parent is missing, or it is still referenced",
+            "Remove the rows that reference it, \
              drop the foreign key, or correct the view and run `mz-wasm-sink resnapshot` to skip this \
              state",
             "the change is a delete or the foreign key is DEFERRABLE",
         )
     } else {
         (
-            ". Change the table to accept it, or correct the row and run `mz-wasm-sink resnapshot`",
+            "",
+            "Change the table to accept it, or correct the row and run `mz-wasm-sink resnapshot`",
             "the change is a delete or the rule is checked at commit",
         )
     };
@@ -182,49 +187,54 @@ pub(crate) fn of_write(
         ),
         None => format!("a row is refused by {}", reason(&refusal)),
     };
-    let message = format!("{problem}{advice}. {setting}");
-    Error::permanent("row-refused", message)
+    Error::permanent("row-refused", problem + cause)
+        .advise(remedy)
+        .advise(setting)
 }
 
 /// The error of any other statement that the database refuses.
 pub(crate) fn error(refusal: Refusal) -> Error {
     let sqlstate = refusal.code.as_str();
     let message = &refusal.message;
-    let text = match sqlstate {
+    let stop = |text: String| {
+        Error::permanent(format!("sqlstate-{}", sqlstate.to_ascii_lowercase()), text)
+    };
+    match sqlstate {
         _ if is_about_rows(&refusal) => {
             let text = format!("a statement is refused by {}", reason(&refusal));
-            return Error::permanent("row-refused", text);
+            Error::permanent("row-refused", text)
         }
-        "25006" => return read_only(),
-        SEQUENCE_EXHAUSTED => format!(
-            "no row can be inserted: {message}. Find it in pg_sequences by its last_value, widen it and \
-             its column to bigint, and start the sink again"
+        "25006" => read_only(),
+        SEQUENCE_EXHAUSTED => stop(format!("no row can be inserted: {message}")).advise(
+            "Find it in pg_sequences by its last_value, widen it and its column to bigint, and \
+             start the sink again",
         ),
         // The server names the cause only in the error's detail, which could quote rows.
-        "42P10" if message.starts_with("cannot ") => format!(
-            "{message}, because the row filter or column list of a publication does not fit the table's \
-             key; alter the publication, whose filter may use only key columns and whose list must \
-             include them all"
+        "42P10" if message.starts_with("cannot ") => stop(format!(
+            "{message}, because the row filter or column list of a publication does not fit the \
+             table's key"
+        ))
+        .advise(
+            "alter the publication, whose filter may use only key columns and whose list must \
+             include them all",
         ),
         "42P01" | "42703" | "42P10" | "42804" => {
-            let advice = "Start the sink again to see what is missing";
-            return table_changed(&format!("{message} (SQLSTATE {sqlstate}). {advice}"));
+            table_changed(&format!("{message} (SQLSTATE {sqlstate})"))
+                .advise("Start the sink again to see what is missing")
         }
         "42883" if message.contains("pg_is_in_recovery") => {
-            "the target lacks the function pg_is_in_recovery; check that its URL points to PostgreSQL".into()
+            stop("the target lacks the function pg_is_in_recovery".into())
+                .advise("check that its URL points to PostgreSQL")
         }
-        "42501" => {
-            let text = format!("{message}: grant the privilege to the connection's role");
-            return Error::permanent("missing-privilege", text);
-        }
+        "42501" => Error::permanent("missing-privilege", message)
+            .advise("grant the privilege to the connection's role"),
         "21000" => {
-            let text = "two rows of a view have keys that are equal in PostgreSQL but not in Materialize: \
-                        cast the key to text in Materialize";
-            return Error::permanent("equal-keys", text);
+            let text =
+                "two rows of a view have keys that are equal in PostgreSQL but not in Materialize";
+            Error::permanent("equal-keys", text).advise("cast the key to text in Materialize")
         }
-        _ => return PostgresError::Refused(refusal).into(),
-    };
-    Error::permanent(format!("sqlstate-{}", sqlstate.to_ascii_lowercase()), text)
+        _ => PostgresError::Refused(refusal).into(),
+    }
 }
 
 /// The error for a table that others have changed, so that the sink cannot continue.

@@ -80,12 +80,13 @@ pub(crate) fn reject<B: Batch>(
         };
         if !matches!(why, Why::Nul | Why::NegativeZero) && table.on_violation == OnViolation::Stop {
             let message = format!(
-                "a row of the view {:?} cannot be stored in the table {}: {message}. Or set \
-                 `on_violation = \"reject\"` in [sink]",
+                "a row of the view {:?} cannot be stored in the table {}: {message}",
                 table.view, table.sql
             );
             let key = RowKey::of_row(table, chunk, *row);
-            return Err(Stop::Row(Error::permanent(code, message), Some(key)));
+            let error = Error::permanent(code, message)
+                .advise("To write all other rows, set `on_violation = \"reject\"` in [sink]");
+            return Err(Stop::Row(error, Some(key)));
         }
         if !is_key {
             message = with_stale_note(table, message);

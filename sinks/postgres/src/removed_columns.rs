@@ -44,14 +44,17 @@ impl<H: Postgres + Log> TableSink<H> {
             match clear(work, batch, table, view) {
                 Err(Stop::Refused(refused)) if refusal::is_about_rows(&refused) => {
                     let message = format!(
-                        "{} of the table {} left the view, but NULL is refused there by {}, so the sink \
-                         has left the table unchanged. Allow NULL there, or to keep the last values, \
-                         {KEEP_ADVICE}",
+                        "{} of the table {} left the view, but NULL is refused there by {}, \
+                             so the sink has left the table unchanged",
                         listed(table),
                         table.sql,
                         refusal::reason(&refused)
                     );
-                    return Err(Error::permanent("ddl-refused", message).into());
+                    return Err(Error::permanent("ddl-refused", message)
+                        .advise(format!(
+                            "Allow NULL there, or to keep the last values, {KEEP_ADVICE}"
+                        ))
+                        .into());
                 }
                 cleared => cleared?,
             }
@@ -157,15 +160,15 @@ pub(crate) fn finding(config: &Settings, table: &Table) -> Option<Finding> {
     if table.removed_columns.is_empty() {
         return None;
     }
-    let effect = match config.on_removed_column {
-        OnRemovedColumn::Clear => format!(
-            "so a run replaces the values of its live rows there by NULL; to keep the last values, {KEEP_ADVICE}"
+    let (effect, remedy) = match config.on_removed_column {
+        OnRemovedColumn::Clear => (
+            "so a run replaces the values of its live rows there by NULL",
+            format!("to keep the last values, {KEEP_ADVICE}"),
         ),
-        OnRemovedColumn::Keep => {
-            "but `on_removed_column = \"keep\"` keeps the last values there, which \
-                                  no longer change; remove that setting to replace them by NULL"
-                .into()
-        }
+        OnRemovedColumn::Keep => (
+            "but `on_removed_column = \"keep\"` keeps the last values there, which no longer change",
+            "remove that setting to replace them by NULL".into(),
+        ),
         // The planned statements show the drop.
         OnRemovedColumn::Drop => return None,
     };
@@ -174,7 +177,7 @@ pub(crate) fn finding(config: &Settings, table: &Table) -> Option<Finding> {
         listed(table),
         table.sql
     );
-    Some(Finding::warning(message))
+    Some(Finding::warning(message).advise(remedy))
 }
 
 fn listed(table: &Table) -> String {

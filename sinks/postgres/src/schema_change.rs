@@ -24,11 +24,15 @@ pub(crate) fn name_locked(tables: &str) -> impl Fn(Stop) -> Stop {
 
 fn locked(tables: &str) -> Error {
     let message = format!(
-        "the sink cannot alter {tables} (lock timeout), because another transaction is using it; \
-         wait for that transaction, or find it in pg_locks and end it"
+        "the sink cannot alter {tables} (lock timeout), because another transaction is using \
+             it"
     );
     // The server is available. Asking for a retry makes the host wait for much longer than in an outage.
-    Error::Retryable(Failure::new("sqlstate-55p03", message).retry_after_ms(Some(0)))
+    Error::Retryable(
+        Failure::new("sqlstate-55p03", message)
+            .advise("wait for that transaction, or find it in pg_locks and end it")
+            .retry_after_ms(Some(0)),
+    )
 }
 
 /// A schema change.
@@ -62,12 +66,14 @@ impl Ddl {
         if refused.message.starts_with("column cannot have more than") {
             let message = format!(
                 "a vector index prevents a change of dimensions ({}), so the sink has left \
-                 {} unchanged. Lower `dimensions` to this limit, or drop the index and start the sink \
-                 again. An index on `halfvec` (`element = \"f16\"`) allows up to 4000 dimensions",
+                     {} unchanged",
                 refused.message,
                 self.lock.as_deref().unwrap_or("the table")
             );
-            return Error::permanent("ddl-refused", message);
+            return Error::permanent("ddl-refused", message).advise(
+                "Lower `dimensions` to this limit, or drop the index and start the sink again. \
+                 An index on `halfvec` (`element = \"f16\"`) allows up to 4000 dimensions",
+            );
         }
         let is_about_rows = refusal::is_about_rows(&refused) && refused.code != TOO_MANY_COLUMNS;
         let mut reason = refused.message.clone();
@@ -85,12 +91,12 @@ impl Ddl {
         };
         match Error::from(PostgresError::Refused(refused)) {
             Error::Permanent(_) => {
-                let message = format!(
-                    "the sink cannot alter a table ({reason}), and has left it unchanged. {advice}, and \
-                     before you start the sink again, run {};",
+                let message =
+                    format!("the sink cannot alter a table ({reason}), and has left it unchanged");
+                Error::permanent("ddl-refused", message).advise(format!(
+                    "{advice}, and before you start the sink again, run {};",
                     self.statements.join("; ")
-                );
-                Error::permanent("ddl-refused", message)
+                ))
             }
             temporary => temporary,
         }

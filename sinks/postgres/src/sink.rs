@@ -467,11 +467,11 @@ pub(crate) fn new_tables(config: &Settings, views: &[View]) -> Result<Vec<Table>
     // Each view needs a table of its own.
     let mut names = BTreeSet::from([&config.checkpoint_table]);
     if let Some(table) = tables.iter().find(|table| !names.insert(&table.name)) {
-        let message = format!(
-            "the table {} is used twice: set another `name` in [sink.tables.{:?}]",
-            table.sql, table.view
-        );
-        return Err(Error::permanent("same-table", message));
+        let message = format!("the table {} is used twice", table.sql);
+        return Err(Error::permanent("same-table", message).advise(format!(
+            "set another `name` in [sink.tables.{:?}]",
+            table.view
+        )));
     }
     Ok(tables)
 }

@@ -43,12 +43,11 @@ pub(crate) fn has_rows_sql(table: &Table) -> String {
 /// The error for a table that has rows before the sink has written any.
 pub(crate) fn not_empty_error(table: &Table) -> Error {
     let message = format!(
-        "the table {} is not empty, and this sink has no checkpoint for it: set `on_existing = \"replace\"` \
-         in [sink] to replace its rows with those of the view {:?}, which also deletes those of your \
-         application, or choose another table",
-        table.sql, table.view
+        "the table {} is not empty, and this sink has no checkpoint for it",
+        table.sql
     );
-    Error::permanent("table-not-empty", message)
+    Error::permanent("table-not-empty", message).advise(format!("set `on_existing = \"replace\"` in [sink] to replace its rows with those of the view {:?}, \
+             which also deletes those of your application, or choose another table", table.view))
 }
 
 /// Which of a table's earlier rows a snapshot deletes.

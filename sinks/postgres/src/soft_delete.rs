@@ -58,10 +58,11 @@ impl SoftDelete {
         let defaults_to_null = !column.is_not_null && !column.has_default;
         if !is_timestamp || !defaults_to_null {
             return Err(Finding::misfit(format!(
-                "the column {} of the table {table} cannot mark deleted rows, which needs a timestamp \
-                 that allows NULL and has no default; set another `soft_delete_column` in [sink]",
+                "the column {} of the table {table} cannot mark deleted rows, which needs a \
+                     timestamp that allows NULL and has no default",
                 self.sql
-            )));
+            ))
+            .advise("set another `soft_delete_column` in [sink]"));
         }
         if ty.name == "timestamp" {
             self.now = "now() AT TIME ZONE 'UTC'";

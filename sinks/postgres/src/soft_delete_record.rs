@@ -162,29 +162,34 @@ impl<H: Postgres + Log> TableSink<H> {
             return Ok(());
         }
         let message = format!(
-            "the table {} keeps rows that were stored under another key. If one of them has left the view, a \
-             different row with the same ({}) would overwrite it for good. Restore the key, or set another \
-             `name` in [sink.tables.{:?}] to leave this table as it is. To allow that its rows are \
-             overwritten, run {}",
-            table.sql,
+            "the table {} keeps rows that were stored under another key",
+            table.sql
+        );
+        Err(Error::permanent("marked-rows", message).advise(format!(
+            "If one of them has left the view, a different row with the same ({}) would \
+                 overwrite it for good. Restore the key, or set another `name` in \
+                 [sink.tables.{:?}] to leave this table as it is. To allow that its rows are \
+                 overwritten, run {}",
             table.key_sql(),
             table.view,
             self.checkpoint.set_soft_deletes(&table.name, &wanted)?
-        );
-        Err(Error::permanent("marked-rows", message))
+        )))
     }
 
     /// The error for a table that needs a snapshot because its `column` for soft deletes was dropped.
     pub(crate) fn marks_lost(&self, table: &Table, column: &str) -> Finding {
         let message = format!(
-            "the column {} of the table {} was dropped, so the rows that it marked as deleted look like rows \
-             of the view. To correct that, use `mz-wasm-sink resnapshot`, which marks them again if \
-             `soft_delete_column` is set, and otherwise deletes them. If no row was marked, run {} OR sink_id = {}",
+            "the column {} of the table {} was dropped, so the rows that it marked as \
+                 deleted look like rows of the view",
             quoted(column),
-            table.sql,
+            table.sql
+        );
+        Finding::error("table-changed", message).advise(format!(
+            "To correct that, use `mz-wasm-sink resnapshot`, which marks them again if \
+                 `soft_delete_column` is set, and otherwise deletes them. If no row was marked, \
+                 run {} OR sink_id = {}",
             self.checkpoint.remove_soft_deletes(&table.name),
             literal(&self.checkpoint.marker(&table.name))
-        );
-        Finding::error("table-changed", message)
+        ))
     }
 }

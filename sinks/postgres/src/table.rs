@@ -175,11 +175,13 @@ impl Table {
         let mut names = BTreeSet::from_iter(soft_delete);
         if let Some(column) = columns.iter().find(|column| !names.insert(&column.name)) {
             let message = format!(
-                "the table for the view {0:?} would have two columns named {1:?}: change one of \
-                 them with `rename` in [sink.tables.{0:?}]",
+                "the table for the view {:?} would have two columns named {:?}",
                 view.name, column.name
             );
-            return Err(Error::permanent("same-name", message));
+            return Err(Error::permanent("same-name", message).advise(format!(
+                "change one of them with `rename` in [sink.tables.{:?}]",
+                view.name
+            )));
         }
         Ok(Table {
             view: view.name.clone(),
@@ -212,12 +214,15 @@ impl Table {
             return Ok(());
         };
         let message = format!(
-            "the table {} cannot have a column {name:?}, because PostgreSQL has a system column of \
-             that name: choose another name in [sink.tables.{:?}], such as \
-             `rename = {{ {name} = \"{name}_\" }}`",
-            self.sql, self.view
+            "the table {} cannot have a column {name:?}, because PostgreSQL has a system \
+                 column of that name",
+            self.sql
         );
-        Err(Error::permanent("invalid-name", message))
+        Err(Error::permanent("invalid-name", message).advise(format!(
+            "choose another name in [sink.tables.{:?}], such as `rename = {{ {name} = \
+                 \"{name}_\" }}`",
+            self.view
+        )))
     }
 
     /// Whether the old row of a rejected update stays, and must not lose a value by [making room](Room).
@@ -390,10 +395,10 @@ pub(crate) fn check_settings(config: &Settings, views: &[View]) -> Result<(), Er
         for (setting, columns) in [("rename", &own.rename), ("types", &own.types)] {
             if let Some(column) = columns.keys().find(|column| !is_there(column)) {
                 let message = format!(
-                    "`{setting}` in [sink.tables.{name:?}] names the column {column:?}, which the view does \
-                     not have: correct or remove it"
+                    "`{setting}` in [sink.tables.{name:?}] names the column {column:?}, \
+                         which the view does not have"
                 );
-                return Err(Error::permanent("no-column", message));
+                return Err(Error::permanent("no-column", message).advise("correct or remove it"));
             }
         }
     }

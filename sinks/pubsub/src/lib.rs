@@ -11,7 +11,9 @@ use mz_sink_guest::event_format::{Change, EventFormat};
 use mz_sink_guest::queue::{
     Limits, Message, Options, Outcome, Outcomes, Packing, Queue, key_digest, split_url,
 };
-use mz_sink_guest::{Error, Failure, Http, HttpError, Request, Response, Result};
+use mz_sink_guest::{
+    Error, Failure, Http, HttpError, Request, Response, Result, wording::invalid, wording::warning,
+};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
@@ -120,56 +122,67 @@ impl Settings {
         // The server's message may quote the published data.
         let message = body["error"]["message"].as_str().unwrap_or_default();
         let status = response.status;
-        let failure = |code: &str, advice: &str| {
-            Failure::new(code, format!("Pub/Sub responded with {status}{advice}"))
+        let failure = |code: &str| {
+            Failure::new(code, format!("Pub/Sub responded with {status}"))
                 .retry_after_ms(response.retry_after_ms())
         };
-        let stop = |code, advice| Outcome::Stop(failure(code, advice));
+        let stop = |code, remedy| Outcome::Stop(failure(code).advise(remedy));
         let is_about_size = ["size exceeds the limit", "is too large"]
             .iter()
             .any(|phrase| message.contains(phrase));
         match status {
             400 if body["error"]["status"] == "FAILED_PRECONDITION" => stop(
                 "failed-precondition",
-                "; check that the topic's KMS key is enabled and usable by Pub/Sub, and that its \
+                "check that the topic's KMS key is enabled and usable by Pub/Sub, and that its \
                  message storage policy allows the region of sink.endpoint",
             ),
             400 | 413 if is_about_size || status == 413 => {
-                let advice = ", because the message is too large; shorten or omit large columns \
-                              in the view";
-                Outcome::Reject(failure("message-too-large", advice), message.into())
+                let mut why = failure("message-too-large");
+                why.message += ", because the message is too large";
+                Outcome::Reject(
+                    why.advise(
+                        "shorten or omit large columns \
+                              in the view",
+                    ),
+                    message.into(),
+                )
             }
             400 => stop(
                 "request-refused",
-                "; check sink.topic, and that the events match the topic's schema if it has one",
+                "check sink.topic, and that the events match the topic's schema if it has one",
             ),
             401 | 403 if self.signing.is_none() => stop(
                 "unauthenticated",
-                "; add a signing rule of type \"google\", and set sink.signing to its name",
+                "add a signing rule of type \"google\", and set sink.signing to its name",
             ),
             // The host refreshes a token that was refused.
-            401 => Outcome::Retry(failure(
-                "unauthenticated",
-                "; check the identity of the signing rule, and the system clock",
-            )),
+            401 => Outcome::Retry(
+                failure("unauthenticated")
+                    .advise("check the identity of the signing rule, and the system clock"),
+            ),
             403 => stop(
                 "access-denied",
-                "; grant roles/pubsub.publisher on the topic, and enable the Pub/Sub API in its project",
+                "grant roles/pubsub.publisher on the topic, and enable the Pub/Sub API in its project",
             ),
             404 => stop(
                 "topic-not-found",
-                "; create the topic, or correct sink.topic and sink.endpoint",
+                "create the topic, or correct sink.topic and sink.endpoint",
             ),
-            429 => Outcome::Retry(failure("throttled", "")),
+            429 => Outcome::Retry(failure("throttled")),
             // 409 is ABORTED and 499 is CANCELLED, which Google's clients retry too.
-            408 | 409 | 425 | 499.. => Outcome::Retry(failure("unavailable", "")),
-            _ => stop("request-refused", "; check sink.endpoint"),
+            408 | 409 | 425 | 499.. => Outcome::Retry(failure("unavailable")),
+            _ => stop("request-refused", "check sink.endpoint"),
         }
     }
 
     /// Asks whether the caller may publish, which itself needs no permission.
-    fn test_permission(&self, host: &impl Http) -> Result<Vec<String>> {
-        let unconfirmed = |why: &str| Ok(vec![format!("cannot confirm {PERMISSION}; {why}")]);
+    fn test_permission(&self, host: &impl Http) -> Result<Vec<Failure>> {
+        let unconfirmed = |remedy: &str| {
+            Ok(vec![warning(
+                format!("cannot confirm {PERMISSION}"),
+                remedy,
+            )])
+        };
         let request = self.call(
             "testIamPermissions",
             "permissions",
@@ -190,11 +203,9 @@ impl Settings {
             200 if granted.any(|permission| permission == PERMISSION) => Ok(Vec::new()),
             200 => Err(Error::permanent(
                 "access-denied",
-                format!(
-                    "the topic does not exist, or the caller lacks {PERMISSION}; check sink.topic, and \
-                     grant roles/pubsub.publisher on the topic"
-                ),
-            )),
+                format!("the topic does not exist, or the caller lacks {PERMISSION}"),
+            )
+            .advise("check sink.topic, and grant roles/pubsub.publisher on the topic")),
             501 => unconfirmed("remove sink.signing if the server is an emulator"),
             _ => self.failure(&response).into_result().map(|()| Vec::new()),
         }
@@ -213,15 +224,16 @@ impl Queue for Settings {
     };
 
     fn options(&self) -> Result<Options> {
-        let invalid = |message| Err(Error::permanent("invalid-config", message));
         if !is_topic(&self.topic) {
-            return invalid("sink.topic is invalid; set it to projects/PROJECT/topics/TOPIC");
+            return Err(
+                invalid("sink.topic is invalid").advise("set it to projects/PROJECT/topics/TOPIC")
+            );
         }
         if !matches!(split_url(&self.endpoint), Some((_, "" | "/"))) {
-            return invalid(
-                "sink.endpoint is invalid; set it to a URL without a path, such as \
-                 https://europe-west1-pubsub.googleapis.com",
-            );
+            return Err(invalid("sink.endpoint is invalid").advise(
+                "set it to a URL without a path, such as \
+                     https://europe-west1-pubsub.googleapis.com",
+            ));
         }
         Ok(Options {
             event_format: self.event_format,
@@ -266,15 +278,18 @@ impl Queue for Settings {
         let is_complete = |published: Published| published.message_ids.len() == positions.len();
         Outcomes::All(match response.status {
             200..300 if response.json().is_ok_and(is_complete) => Outcome::Accepted,
-            200..300 => Outcome::Retry(Failure::new(
-                "unconfirmed",
-                "the response does not have an id for each message; check sink.endpoint",
-            )),
+            200..300 => Outcome::Retry(
+                Failure::new(
+                    "unconfirmed",
+                    "the response does not have an id for each message",
+                )
+                .advise("check sink.endpoint"),
+            ),
             _ => self.failure(response),
         })
     }
 
-    fn diagnose(&self, host: &impl Http) -> Result<Vec<String>> {
+    fn diagnose(&self, host: &impl Http) -> Result<Vec<Failure>> {
         // A request without messages is authenticated like any other, and then refused as invalid.
         let response = host.send(self.request(""))?;
         match self.failure(&response) {

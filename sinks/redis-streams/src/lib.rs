@@ -10,7 +10,7 @@ use mz_sink_guest::event_format::{Change, EventFormat};
 use mz_sink_guest::redis::{Command, Redis};
 use mz_sink_guest::{
     Batch, Context, Description, Diagnose, Error, Log, Result, Retire, Sink, StoredView, View,
-    typed_rows,
+    typed_rows, wording::invalid,
 };
 use redis_fence::{Action, Candidate, Claim, KEY_PREFIX, Operation, Pattern, Store, Write};
 use schemars::JsonSchema;
@@ -89,24 +89,24 @@ impl<H: Redis + Log> Sink for StreamsSink<H> {
         context.views = context.config.event_format.own_views(context.views)?;
         let settings = &context.config;
         let views = &context.views;
-        let invalid = |message| Err(Error::permanent("invalid-config", message));
         if let Some(name) = settings
             .streams
             .keys()
             .find(|name| views.iter().all(|view| view.name != **name))
         {
-            return invalid(format!(
-                "sink.streams.{name} does not match any view of this sink; correct or remove it"
-            ));
+            return Err(invalid(format!(
+                "sink.streams.{name} does not match any view of this sink"
+            ))
+            .advise("correct or remove it"));
         }
         if let Some(view) = views
             .iter()
             .find(|view| settings.stream(&view.name).starts_with(KEY_PREFIX))
         {
-            return invalid(format!(
-                "keys that begin with {KEY_PREFIX} are reserved for checkpoints; set sink.streams.{} to another key",
-                view.name
-            ));
+            return Err(invalid(format!(
+                "keys that begin with {KEY_PREFIX} are reserved for checkpoints"
+            ))
+            .advise(format!("set sink.streams.{} to another key", view.name)));
         }
         let stream = |view: &View| Pattern::stream(&view.name, settings.stream(&view.name));
         let streams = Vec::from_iter(views.iter().map(stream));
@@ -248,11 +248,13 @@ fn check_entries(
 
 fn entries_lost(stream: &str) -> Error {
     let message = format!(
-        "a primary of the cluster has lost committed entries of the stream `{stream}`, as in a flush or a \
-         failover, so consumers may have missed changes; run `mz-wasm-sink resnapshot` to send every row \
-         again, and have consumers drop the keys that this snapshot lacks"
+        "a primary of the cluster has lost committed entries of the stream `{stream}`, as in \
+             a flush or a failover, so consumers may have missed changes"
     );
-    Error::permanent("entries-lost", message)
+    Error::permanent("entries-lost", message).advise(
+        "run `mz-wasm-sink resnapshot` to send every row again, and have consumers drop the keys \
+         that this snapshot lacks",
+    )
 }
 
 /// Queues an entry for each row.

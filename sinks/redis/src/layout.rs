@@ -48,9 +48,10 @@ pub(crate) fn layouts(
     {
         let names: Vec<_> = views.iter().map(|view| view.name.as_str()).collect();
         return Err(invalid(format!(
-            "sink.views.{name} does not match any view of this sink ({}); correct or remove it",
+            "sink.views.{name} does not match any view of this sink ({})",
             names.join(", ")
-        )));
+        ))
+        .advise("correct or remove it"));
     }
     let mut layouts: Vec<Layout> = Vec::new();
     let add = |view: View| {
@@ -63,9 +64,10 @@ pub(crate) fn layouts(
         {
             let a = &other.view.name;
             let b = &layout.view.name;
-            return Err(invalid(format!(
-                "the keys of `{a}` and `{b}` could collide; give sink.views.{b}.key another prefix"
-            )));
+            return Err(
+                invalid(format!("the keys of `{a}` and `{b}` could collide"))
+                    .advise(format!("give sink.views.{b}.key another prefix")),
+            );
         }
         layouts.push(layout);
         Ok(())
@@ -83,9 +85,10 @@ impl Layout {
     ) -> Result<Self> {
         let name = &view.name;
         if view.key.is_empty() {
-            return Err(invalid(format!(
-                "view `{name}` needs a key and the upsert envelope; set source.key"
-            )));
+            return Err(
+                invalid(format!("view `{name}` needs a key and the upsert envelope"))
+                    .advise("set source.key"),
+            );
         }
         let wrong = |setting: &str, message: &str| {
             invalid(format!("sink.views.{name}.{setting} {message}"))

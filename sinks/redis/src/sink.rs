@@ -75,7 +75,7 @@ impl<H: Redis + Log> Sink for RedisSink<H> {
             && failure.code == OUT_OF_MEMORY
         {
             // Later deletes wait behind this batch, but a snapshot replaces it.
-            failure.message += "; to shrink the cache instead, remove rows from the view and run `mz-wasm-sink resnapshot`";
+            *failure = failure.clone().advise("to shrink the cache instead, remove rows from the view and run `mz-wasm-sink resnapshot`");
         }
         result
     }
@@ -232,10 +232,11 @@ fn check_existing_keys(
         } else {
             ""
         };
-        let message = format!(
-            "{problem}; {advice}, or {rule}set sink.existing_keys = \"replace\" to overwrite and delete them"
-        );
-        Err(Error::permanent("keys-exist", message))
+        let message = problem;
+        Err(Error::permanent("keys-exist", message).advise(format!(
+            "{advice}, or {rule}set sink.existing_keys = \"replace\" to overwrite and delete \
+                 them"
+        )))
     } else if candidate.has_hidden_peers {
         Err(candidate.unproven(&problem, &format!(", or {advice}")))
     } else {

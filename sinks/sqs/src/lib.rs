@@ -9,7 +9,7 @@ use mz_sink_guest::event_format::{Change, EventFormat};
 use mz_sink_guest::queue::{
     Limits, Message, Options, Outcomes, Packing, Queue, key_digest, split_url,
 };
-use mz_sink_guest::{Error, Http, Request, Response, Result};
+use mz_sink_guest::{Error, Failure, Http, Request, Response, Result, wording::warning};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
@@ -107,11 +107,10 @@ impl Queue for Settings {
     fn options(&self) -> Result<Options> {
         if split_url(&self.queue_url).is_none_or(|(_, path)| path.is_empty() || path.ends_with('/'))
         {
-            return Err(Error::permanent(
-                "invalid-config",
-                "sink.queue_url is not a queue's URL; set it to \
-                 https://sqs.REGION.amazonaws.com/ACCOUNT/NAME",
-            ));
+            return Err(
+                Error::permanent("invalid-config", "sink.queue_url is not a queue's URL")
+                    .advise("set it to https://sqs.REGION.amazonaws.com/ACCOUNT/NAME"),
+            );
         }
         Ok(Options {
             event_format: self.event_format,
@@ -162,7 +161,7 @@ impl Queue for Settings {
         response::outcomes(response, positions)
     }
 
-    fn diagnose(&self, host: &impl Http) -> Result<Vec<String>> {
+    fn diagnose(&self, host: &impl Http) -> Result<Vec<Failure>> {
         // An empty batch is authenticated like any other, and cannot send anything.
         if let Some(error) = ServiceError::of(&host.send(self.request(""))?)
             && !error.is_empty_batch()
@@ -172,9 +171,10 @@ impl Queue for Settings {
         // SQS may refuse the empty batch before it looks for the queue.
         let look_up = self.call("GetQueueAttributes", "AttributeNames", r#""QueueArn""#);
         match ServiceError::of(&host.send(look_up)?) {
-            Some(error) if error.is_access_denied() => Ok(vec![
-                "cannot confirm that the queue exists; allow sqs:GetQueueAttributes on it".into(),
-            ]),
+            Some(error) if error.is_access_denied() => Ok(vec![warning(
+                "cannot confirm that the queue exists",
+                "allow sqs:GetQueueAttributes on it",
+            )]),
             Some(error) => error.outcome().into_result().map(|()| Vec::new()),
             None => Ok(Vec::new()),
         }

@@ -46,10 +46,10 @@ pub(crate) fn outcomes(response: &Response, positions: &[u64]) -> Outcomes {
         {
             Outcome::Accepted
         } else {
-            Outcome::Retry(Failure::new(
-                "unconfirmed",
-                "the response does not confirm a message; check that sink.queue_url is an SQS queue",
-            ))
+            Outcome::Retry(
+                Failure::new("unconfirmed", "the response does not confirm a message")
+                    .advise("check that sink.queue_url is an SQS queue"),
+            )
         }
     };
     Outcomes::Each(positions.iter().map(outcome).collect())
@@ -98,8 +98,8 @@ impl ServiceError {
             "" => format!("status {}", self.status),
             code => code.into(),
         };
-        let failure = |code: &str, advice: &str| {
-            Failure::new(code, format!("SQS responded with {cause}{advice}"))
+        let failure = |code: &str| {
+            Failure::new(code, format!("SQS responded with {cause}"))
                 .retry_after_ms(self.retry_after_ms)
         };
         let is_too_large = match &*self.code {
@@ -109,44 +109,27 @@ impl ServiceError {
         };
         match &*self.code {
             _ if is_too_large => {
-                let advice = ", because the message is too large; raise the queue's \
-                              MaximumMessageSize, or shorten or omit large columns in the view";
-                Outcome::Reject(failure("message-too-large", advice), self.message)
+                let mut why = failure("message-too-large");
+ why.message += ", because the message is too large";
+ Outcome::Reject(why.advise("raise the queue's \
+                              MaximumMessageSize, or shorten or omit large columns in the view"), self.message)
             }
             "InvalidMessageContents" => {
-                Outcome::Reject(failure("invalid-message", ""), self.message)
+                Outcome::Reject(failure("invalid-message"), self.message)
             }
             code if code.contains("Throttl") || code == "OverLimit" || self.status == 429 => {
-                Outcome::Retry(failure("throttled", ""))
+                Outcome::Retry(failure("throttled"))
             }
             // The host reloads or refreshes credentials.
-            "ExpiredToken" | "RequestExpired" => Outcome::Retry(failure(
-                "credentials-expired",
-                "; renew the credentials of the signing rule, and check the system clock",
-            )),
-            "QueueDoesNotExist" | "NonExistentQueue" | "InvalidAddress" => Outcome::Stop(failure(
-                "queue-not-found",
-                "; create the queue, or correct sink.queue_url and the region of the signing rule",
-            )),
-            "AccessDenied" => Outcome::Stop(failure(
-                "access-denied",
-                "; allow sqs:SendMessage on the queue, in the caller's policy or the queue's",
-            )),
-            code if code.to_ascii_lowercase().starts_with("kms") => Outcome::Stop(failure(
-                "kms",
-                "; enable the queue's KMS key, and allow kms:GenerateDataKey and kms:Decrypt on it",
-            )),
-            _ if self.is_transient => Outcome::Retry(failure("unavailable", "")),
+            "ExpiredToken" | "RequestExpired" => Outcome::Retry(failure("credentials-expired").advise("renew the credentials of the signing rule, and check the system clock")),
+            "QueueDoesNotExist" | "NonExistentQueue" | "InvalidAddress" => Outcome::Stop(failure("queue-not-found").advise("create the queue, or correct sink.queue_url and the region of the signing rule")),
+            "AccessDenied" => Outcome::Stop(failure("access-denied").advise("allow sqs:SendMessage on the queue, in the caller's policy or the queue's")),
+            code if code.to_ascii_lowercase().starts_with("kms") => Outcome::Stop(failure("kms").advise("enable the queue's KMS key, and allow kms:GenerateDataKey and kms:Decrypt on it")),
+            _ if self.is_transient => Outcome::Retry(failure("unavailable")),
             code if matches!(self.status, 401 | 403) || is_about_credentials(code) => {
-                Outcome::Stop(failure(
-                    "unauthenticated",
-                    "; check the credentials and the region of the signing rule, and the system clock",
-                ))
+                Outcome::Stop(failure("unauthenticated").advise("check the credentials and the region of the signing rule, and the system clock"))
             }
-            _ => Outcome::Stop(failure(
-                "request-refused",
-                "; check that sink.queue_url is the URL of an SQS queue",
-            )),
+            _ => Outcome::Stop(failure("request-refused").advise("check that sink.queue_url is the URL of an SQS queue")),
         }
     }
 }

@@ -106,12 +106,15 @@ impl ControlDocument {
         Error::permanent(
             "no-incarnation",
             format!(
-                "the checkpoint names no namespace for view `{view}`, which was loaded before: \
-                 document `{}` was edited manually. Restore the namespace name, or {}",
-                self.id,
-                self.start_again()
+                "the checkpoint names no namespace for view `{view}`, which was loaded \
+                     before: document `{}` was edited manually",
+                self.id
             ),
         )
+        .advise(format!(
+            "Restore the namespace name, or {}",
+            self.start_again()
+        ))
     }
 
     /// The error for a control namespace whose schema does not fit the control document.
@@ -119,11 +122,11 @@ impl ControlDocument {
         Error::permanent(
             "schema-conflict",
             format!(
-                "cannot store the checkpoint in namespace `{}`: {}. If something else uses that \
-                 namespace, set `control_namespace` to another name",
+                "cannot store the checkpoint in namespace `{}`: {}",
                 self.namespace, failure.message
             ),
         )
+        .advise("If something else uses that namespace, set `control_namespace` to another name")
     }
 
     /// Reads the document. Every write that was acknowledged before is visible.
@@ -171,10 +174,13 @@ impl ControlDocument {
         Error::permanent(
             "damaged-checkpoint",
             format!(
-                "document `{}` of namespace `{}` {how}: delete it to start again with a snapshot; \
-                 if something else uses that namespace, set `control_namespace` to another name",
+                "document `{}` of namespace `{}` {how}",
                 self.id, self.namespace
             ),
+        )
+        .advise(
+            "delete it to start again with a snapshot; if something else uses that \
+                 namespace, set `control_namespace` to another name",
         )
     }
 

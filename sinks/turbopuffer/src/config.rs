@@ -8,7 +8,7 @@ pub use mz_sink_guest::embeddings::{Element, Transform};
 use mz_sink_guest::row_loss::OnRejectedSnapshot;
 use mz_sink_guest::wording::check_range;
 pub(crate) use mz_sink_guest::wording::invalid;
-use mz_sink_guest::{Error, Level, Log};
+use mz_sink_guest::{Error, Level, Log, wording::report_finding, wording::warning};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -252,14 +252,12 @@ impl Config {
             check_range("embedding_tokens_per_minute", rate, 1000..=u32::MAX)?;
         }
         if self.control_namespace() == self.namespace {
-            return Err(invalid(
-                "`control_namespace` is the same as `namespace`: give it another name",
-            ));
+            return Err(invalid("`control_namespace` is the same as `namespace`")
+                .advise("give it another name"));
         }
         if self.pinning.is_some() && template::parse(&self.namespace).is_some() {
-            return Err(invalid(
-                "`pinning` would reserve compute for every tenant: remove it, or the column in `namespace`",
-            ));
+            return Err(invalid("`pinning` would reserve compute for every tenant")
+                .advise("remove it, or the column in `namespace`"));
         }
         if let Some(encryption) = &self.encryption {
             encryption.check()?;
@@ -278,13 +276,16 @@ impl Config {
                 continue;
             };
             for name in options.unknown.keys() {
-                let message = format!(
-                    "`full_text_search` has the unknown option `{name}` for `{column}`, which is sent as it \
-                     is; check its spelling. The known options are `language`, `stemming`, \
-                     `remove_stopwords`, `case_sensitive`, `ascii_folding`, `tokenizer`, \
-                     `max_token_length`, `k1`, `b` and `k3`"
+                let message = warning(
+                    format!(
+                        "`full_text_search` has the unknown option `{name}` for `{column}`, which is \
+                     sent as it is"
+                    ),
+                    "check its spelling. The known options are `language`, `stemming`, \
+                 `remove_stopwords`, `case_sensitive`, `ascii_folding`, `tokenizer`, \
+                 `max_token_length`, `k1`, `b` and `k3`",
                 );
-                host.log(Level::Warn, &message, &[("mz:finding", "")]);
+                report_finding(host, Level::Warn, &message, "");
             }
         }
     }
@@ -303,15 +304,13 @@ impl Config {
                 format!("https://{region}.turbopuffer.com")
             }
             (Some(_), Some(_)) => {
-                return Err(invalid(
-                    "`region` and `base_url` are both set: remove one of them",
-                ));
+                return Err(
+                    invalid("`region` and `base_url` are both set").advise("remove one of them")
+                );
             }
             (None, None) => {
-                return Err(invalid(
-                    "neither `region` nor `base_url` is set: add `region = \"aws-us-east-1\"` \
-                     or another region",
-                ));
+                return Err(invalid("neither `region` nor `base_url` is set")
+                    .advise("add `region = \"aws-us-east-1\"` or another region"));
             }
         };
         if !url.starts_with("https://") && !url.starts_with("http://") {

@@ -4,7 +4,10 @@
 use std::collections::BTreeMap;
 
 use mz_sink_guest::text::Type;
-use mz_sink_guest::{Clock, Diagnose, Error, Http, Level, Log, StoredView};
+use mz_sink_guest::{
+    Clock, Diagnose, Error, Failure, Http, Level, Log, StoredView, wording::log_failure,
+    wording::report_finding, wording::warning,
+};
 use serde_json::{Map, Value, json};
 
 use crate::client::Trouble;
@@ -28,10 +31,10 @@ impl<H: Http + Clock + Log> Diagnose for Turbopuffer<H> {
         let mut warnings = Vec::new();
         match self.add_refused_options(&scratch, &mut findings) {
             Ok(()) => {}
-            Err(trouble) if trouble.is_forbidden() => warnings.push(format!(
+            Err(trouble) if trouble.is_forbidden() => warnings.push(Failure::new("", format!(
                 "the options in `schema` and `full_text_search` were not checked, because the API key may \
                  not create and delete the empty namespace `{scratch}`"
-            )),
+            ))),
             Err(trouble) => return Err(trouble.of_idempotent()),
         }
         // This write creates no namespace.
@@ -42,8 +45,9 @@ impl<H: Http + Clock + Log> Diagnose for Turbopuffer<H> {
             Err(trouble) if trouble.is_forbidden() => {
                 return Err(Error::permanent(
                     "forbidden",
-                    "the API key lacks the write permission; use a key that can read and write",
-                ));
+                    "the API key lacks the write permission",
+                )
+                .advise("use a key that can read and write"));
             }
             Err(trouble) => return Err(trouble.of_idempotent()),
         }
@@ -56,27 +60,24 @@ impl<H: Http + Clock + Log> Diagnose for Turbopuffer<H> {
             }
         }
         for (view, table) in self.tables.iter().enumerate() {
-            warnings.extend(self.snapshot_warnings(view));
+            let narrower = self.snapshot_warnings(view).into_iter();
+            warnings.extend(narrower.map(|problem| Failure::new("", problem)));
             warnings.extend(self.schema_warning(&table.view)?);
         }
         match self.client.list(prefix, None) {
             Ok(_) => {}
-            Err(trouble) if trouble.is_forbidden() => warnings.push(
-                "the API key lacks the list permission, so the sink can delete only the namespaces that \
-                 its control document names; use a key with the list or admin permission to also clean \
-                 up after a deleted control document"
-                    .into(),
-            ),
+            Err(trouble) if trouble.is_forbidden() => warnings.push(warning(
+                "the API key lacks the list permission, so the sink can delete only the \
+                 namespaces that its control document names",
+                "use a key with the list or admin permission to also clean up after a deleted \
+                 control document",
+            )),
             Err(trouble) => return Err(trouble.of_idempotent()),
         }
-        if !findings.is_empty() {
-            // An error cannot carry the warnings.
-            for warning in &warnings {
-                let host = self.client.host();
-                host.log(Level::Warn, warning, &[("mz:finding", "")]);
-            }
+        for warning in &warnings {
+            report_finding(self.client.host(), Level::Warn, warning, "");
         }
-        findings.refuse(self.client.host()).map(|()| warnings)
+        findings.refuse(self.client.host()).map(|()| Vec::new())
     }
 }
 
@@ -167,9 +168,13 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
                 continue;
             };
             for setting in not_applied(&self.config, &metadata) {
-                self.client.host().log(
+                log_failure(
+                    self.client.host(),
                     Level::Warn,
-                    "the active namespace was created without this setting: run `mz-wasm-sink resnapshot` to apply it",
+                    &warning(
+                        "the active namespace was created without this setting",
+                        "run `mz-wasm-sink resnapshot` to apply it",
+                    ),
                     &[("namespace", namespace), ("setting", setting)],
                 );
             }

@@ -36,9 +36,10 @@ pub(crate) enum IdRule {
 pub(crate) fn rule(config: &Config, view: &View) -> Result<IdRule, Error> {
     let text = TextKey::new(view, &view.key, MAX_LEN).ok_or_else(|| {
         invalid(format!(
-            "view `{}` has no key, and a document needs an id: give the view a unique key",
+            "view `{}` has no key, and a document needs an id",
             view.name
         ))
+        .advise("give the view a unique key")
     })?;
     let &[column] = view.key.as_slice() else {
         return Ok(IdRule::Text(text));

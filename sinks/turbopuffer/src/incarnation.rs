@@ -48,17 +48,17 @@ pub(crate) fn bases(config: &Config, views: &[View]) -> Result<Vec<String>, Erro
         let base = format!("{}-{}", config.base(), sanitize(&view.name));
         if base.len() > MAX_BASE_LEN {
             return Err(invalid(format!(
-                "`namespace` with the name of view `{}` has more than {MAX_BASE_LEN} bytes: \
-                 shorten one of them",
+                "`namespace` with the name of view `{}` has more than {MAX_BASE_LEN} bytes",
                 view.name
-            )));
+            ))
+            .advise("shorten one of them"));
         }
         let base = fitted(config, base);
         if bases.contains(&base) {
-            return Err(invalid(format!(
-                "two views would share the namespace `{base}`: rename view `{}`",
-                view.name
-            )));
+            return Err(
+                invalid(format!("two views would share the namespace `{base}`"))
+                    .advise(format!("rename view `{}`", view.name)),
+            );
         }
         bases.push(base);
     }

@@ -43,11 +43,10 @@ impl Encryption {
                     "`encryption.key_name` is missing: set it to the key's ARN or resource name",
                 ))
             }
-            Mode::Default if self.key_name.is_some() || self.encryption_context.is_some() => {
-                Err(invalid(
-                    "`encryption.mode = \"default\"` does not use a key: remove `mode`, or the other fields",
-                ))
-            }
+            Mode::Default if self.key_name.is_some() || self.encryption_context.is_some() => Err(
+                invalid("`encryption.mode = \"default\"` does not use a key")
+                    .advise("remove `mode`, or the other fields"),
+            ),
             _ => Ok(()),
         }
     }

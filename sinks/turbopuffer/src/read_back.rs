@@ -12,7 +12,7 @@ use base64_simd::STANDARD;
 use mz_sink_guest::convergent::missing;
 use mz_sink_guest::json::{PlainText, exact};
 use mz_sink_guest::text::{Type, append};
-use mz_sink_guest::{Clock, Error, Http, Level, Log, Page, ReadBack};
+use mz_sink_guest::{Clock, Error, Http, Level, Log, Page, ReadBack, wording::log_failure};
 use serde::Serialize;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
@@ -112,7 +112,7 @@ impl<H: Http + Clock + Log> ReadBack for Turbopuffer<H> {
         if after.is_none()
             && let Ok(Some(warning)) = self.schema_warning(&table.view)
         {
-            self.client.host().log(Level::Warn, &warning, &[]);
+            log_failure(self.client.host(), Level::Warn, &warning, &[]);
         }
         let (rows, next) = if self.is_routed(namespace)? {
             self.documents_of_tenants(table, namespace, after, limit)?
@@ -200,10 +200,10 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
                 && self.registry().template_of(incarnation)?.as_ref()
                     == Some(&self.config.namespace)
             {
-                let message = format!(
-                    "the namespace `{namespace}` has a document of another tenant; run `mz-wasm-sink resnapshot`"
-                );
-                return Err(Error::permanent("misplaced-document", message));
+                let message =
+                    format!("the namespace `{namespace}` has a document of another tenant");
+                return Err(Error::permanent("misplaced-document", message)
+                    .advise("run `mz-wasm-sink resnapshot`"));
             }
             documents.extend(found);
             if documents.len() >= limit {
@@ -295,10 +295,11 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
             let values = row(table, &positions, document);
             identity::identified(table, &id, PageRow { extra, values }).ok_or_else(|| {
                 let message = format!(
-                    "the namespace `{namespace}` has a document whose id is not that of its key; run \
-                     `mz-wasm-sink resnapshot`"
+                    "the namespace `{namespace}` has a document whose id is not that of its \
+                         key"
                 );
                 Error::permanent("misplaced-document", message)
+                    .advise("run `mz-wasm-sink resnapshot`")
             })
         });
         Ok(Some((rows.collect::<Result<_, _>>()?, next)))

@@ -176,10 +176,13 @@ pub(crate) fn check_column_settings(config: &Config, views: &[View], tables: &[T
     for table in tables {
         findings.add(exact::check(table));
         for attribute in &table.overridden_embeds {
-            findings.extend(invalid(format!(
-                "`schema` overrides `embed` of the attribute `{attribute}` of `{}`: use `transforms`",
-                table.view
-            )));
+            findings.extend(
+                invalid(format!(
+                    "`schema` overrides `embed` of the attribute `{attribute}` of `{}`",
+                    table.view
+                ))
+                .advise("use `transforms`"),
+            );
         }
     }
     findings
@@ -244,9 +247,10 @@ fn table(config: &Config, view: &View, numerics: AttributeType) -> Result<Table,
         if let Some(vector) = vector {
             if !matches!(column.ty, ColumnType::Other(_)) || view.key.contains(&index) {
                 return Err(invalid(format!(
-                    "`vectors` names {setting}, which is not an array or list of numbers outside \
-                     the key: remove it"
-                )));
+                    "`vectors` names {setting}, which is not an array or list of numbers \
+                         outside the key"
+                ))
+                .advise("remove it"));
             }
             schema.insert(name.clone(), vector.schema(&name)?);
             placeholders.push((name.clone(), vector.placeholder()));
@@ -271,10 +275,10 @@ fn table(config: &Config, view: &View, numerics: AttributeType) -> Result<Table,
         let configured = setting.of(|name| config.types.get(name)).copied();
         let mapping = Mapping::new(&column.ty, typed, configured.or(default)).map_err(|ty| {
             invalid(format!(
-                "`types` sets {setting} to `{}`, but its type cannot be converted to that: \
-                 remove this setting",
+                "`types` sets {setting} to `{}`, but its type cannot be converted to that",
                 type_name(ty)
             ))
+            .advise("remove this setting")
         })?;
         let asked = setting.of(|name| config.filterable.iter().find(|entry| *entry == name));
         let is_typed_key = typed.is_some() && view.key.contains(&index);
@@ -297,10 +301,10 @@ fn table(config: &Config, view: &View, numerics: AttributeType) -> Result<Table,
             Some(FullText::Switch(false)) if ty != AttributeType::String => {}
             Some(_) if ty != AttributeType::String => {
                 return Err(invalid(format!(
-                    "`full_text_search` names {setting}, which becomes a {} and not a string: \
-                     remove it, or make it a string in `types`",
+                    "`full_text_search` names {setting}, which becomes a {} and not a string",
                     type_name(ty)
-                )));
+                ))
+                .advise("remove it, or make it a string in `types`"));
             }
             Some(FullText::Switch(is_on)) => entry["full_text_search"] = json!(is_on),
             Some(FullText::Options(options)) => entry["full_text_search"] = json!(options),
@@ -350,9 +354,10 @@ fn table(config: &Config, view: &View, numerics: AttributeType) -> Result<Table,
             if schema.insert(name.clone(), entry).is_some() {
                 return Err(invalid(format!(
                     "a transform writes the attribute `{name}` of `{}`, which is already in \
-                     use: give it another name, or rename the column",
+                         use",
                     view.name
                 ))
+                .advise("give it another name, or rename the column")
                 .into());
             }
         }
@@ -366,9 +371,8 @@ fn table(config: &Config, view: &View, numerics: AttributeType) -> Result<Table,
         let entry = source.and_then(|source| schema.get_mut(&source.name));
         let entry = entry.filter(|entry| entry["type"] == "string" && entry.get("embed").is_none());
         let entry = entry.ok_or_else(|| {
-            invalid(format!(
-                "turbopuffer embeds one string attribute into one vector: give `{}` a single text \
-                 column of its own in `sources`",
+            invalid("turbopuffer embeds one string attribute into one vector").advise(format!(
+                "give `{}` a single text column of its own in `sources`",
                 transform.settings.attribute
             ))
         })?;
@@ -401,17 +405,19 @@ fn table(config: &Config, view: &View, numerics: AttributeType) -> Result<Table,
     findings.finish()?;
     if embedded_columns.len() > MAX_EMBEDDED {
         return Err(invalid(format!(
-            "view `{}` has {} native embeddings, but turbopuffer allows at most {MAX_EMBEDDED}: remove a \
-             transform, or give it another `endpoint`",
+            "view `{}` has {} native embeddings, but turbopuffer allows at most {MAX_EMBEDDED}",
             view.name,
             embedded_columns.len()
-        )).into());
+        ))
+        .advise("remove a transform, or give it another `endpoint`")
+        .into());
     }
     if !embedded_columns.is_empty() && schema.insert(EMPTY_TEXTS.into(), json!("uint")).is_some() {
         return Err(invalid(format!(
-            "native embeddings need the attribute `{EMPTY_TEXTS}` of `{}`: rename the column",
+            "native embeddings need the attribute `{EMPTY_TEXTS}` of `{}`",
             view.name
         ))
+        .advise("rename the column")
         .into());
     }
     let rounds_key = attributes
@@ -491,8 +497,10 @@ fn add_options(
                     _ => "`transforms`",
                 };
                 return Err(invalid(format!(
-                    "`schema` cannot change `{name}` of the attribute `{attribute}` of `{view}`: use {setting}"
-                )));
+                    "`schema` cannot change `{name}` of the attribute `{attribute}` of \
+                         `{view}`"
+                ))
+                .advise(format!("use {setting}")));
             }
             (_, own, _) => *own = value.clone(),
         }

@@ -11,7 +11,9 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use mz_sink_guest::convergent::digest;
-use mz_sink_guest::{Clock, Error, Http, Level, Log, StoredView};
+use mz_sink_guest::{
+    Clock, Error, Failure, Http, Level, Log, StoredView, wording::log_failure, wording::warning,
+};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -30,8 +32,12 @@ const BUDGET_NS: u64 = 60_000_000_000;
 /// The options that switch an index of an attribute on or off.
 pub(crate) const INDEXES: [&str; 4] = ["full_text_search", "fuzzy", "regex", "glob"];
 
-const REJECTED: &str = "a namespace rejected the configured schema: run \
-                        `mz-wasm-sink resnapshot` to load it with that schema";
+fn rejected_schema() -> Failure {
+    warning(
+        "a namespace rejected the configured schema",
+        "run `mz-wasm-sink resnapshot` to load it with that schema",
+    )
+}
 
 /// What an instance knows of the schemas of its namespaces.
 #[derive(Default)]
@@ -114,9 +120,12 @@ impl SchemaState {
             .insert(namespace.into(), schema)
             .is_none()
         {
-            client
-                .host()
-                .log(Level::Warn, REJECTED, &[("namespace", namespace)]);
+            log_failure(
+                client.host(),
+                Level::Warn,
+                &rejected_schema(),
+                &[("namespace", namespace)],
+            );
         }
         Ok(true)
     }
@@ -203,7 +212,7 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
     }
 
     /// A warning if some namespaces of a view lack the configured schema.
-    pub(crate) fn schema_warning(&self, view: &str) -> Result<Option<String>, Error> {
+    pub(crate) fn schema_warning(&self, view: &str) -> Result<Option<Failure>, Error> {
         let Some((table, name)) = self.loaded_views().find(|(table, _)| table.view == view) else {
             return Ok(None);
         };
@@ -214,16 +223,18 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
             (self.lacks_schema(table, &name), 0)
         };
         Ok(if is_pending {
-            Some(format!(
-                "the configured schema has not reached every namespace of `{view}`, so filters on new or \
-                 newly filterable attributes may fail; `mz-wasm-sink run` applies it, or logs \
-                 which namespace rejects it"
+            Some(warning(
+                format!(
+                    "the configured schema has not reached every namespace of `{view}`, so \
+                     filters on new or newly filterable attributes may fail"
+                ),
+                "`mz-wasm-sink run` applies it, or logs which namespace rejects it",
             ))
         } else {
             (rejected > 0).then(|| {
-                format!(
-                    "{rejected} namespaces of `{view}` rejected the configured schema; run \
-                     `mz-wasm-sink resnapshot` to load them with it"
+                warning(
+                    format!("{rejected} namespaces of `{view}` rejected the configured schema"),
+                    "run `mz-wasm-sink resnapshot` to load them with it",
                 )
             })
         })
@@ -314,7 +325,7 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
                 Err(Trouble::BadRequest(failure) | Trouble::SchemaConflict(failure)) => {
                     // The server's message may quote a stored value.
                     let fields = [("namespace", &*name(tenant)), ("code", &*failure.code)];
-                    host.log(Level::Warn, REJECTED, &fields);
+                    log_failure(host, Level::Warn, &rejected_schema(), &fields);
                     true
                 }
                 Err(trouble) => return Err(trouble),

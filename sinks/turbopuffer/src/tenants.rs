@@ -21,11 +21,9 @@ use crate::sink::Turbopuffer;
 pub(crate) fn deleted(namespace: &str) -> Error {
     Error::permanent(
         "no-namespace",
-        format!(
-            "namespace `{namespace}`, which holds the documents of a tenant, was deleted. Run \
-             `mz-wasm-sink resnapshot` to load the view again"
-        ),
+        format!("namespace `{namespace}`, which holds the documents of a tenant, was deleted"),
     )
+    .advise("Run `mz-wasm-sink resnapshot` to load the view again")
 }
 
 impl<H: Http + Clock + Log> Turbopuffer<H> {
@@ -54,11 +52,11 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
                 return Err(Error::permanent(
                     "no-namespace",
                     format!(
-                        "an interrupted `retire` may have deleted namespaces of view `{}`. Run \
-                         `retire` again, or `mz-wasm-sink resnapshot` to keep the sink",
+                        "an interrupted `retire` may have deleted namespaces of view `{}`",
                         self.tables[view].view
                     ),
-                ));
+                )
+                .advise("Run `retire` again, or `mz-wasm-sink resnapshot` to keep the sink"));
             }
             if stored.as_deref() != self.template() {
                 // A stale worker may have found no template because its incarnation was deleted.
@@ -69,10 +67,13 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
                 return Err(Error::permanent(
                     "settings-changed",
                     format!(
-                        "`namespace` has changed since view `{}` was written to {layout}. Run \
-                         `mz-wasm-sink resnapshot` to move its documents, or restore the previous setting",
+                        "`namespace` has changed since view `{}` was written to {layout}",
                         self.tables[view].view
                     ),
+                )
+                .advise(
+                    "Run `mz-wasm-sink resnapshot` to move its documents, or restore the \
+                         previous setting",
                 ));
             }
         }

@@ -152,35 +152,36 @@ impl Config {
         ] {
             if is_set && self.request_per != RequestPer::Batch {
                 return Err(wrong_setting(format!(
-                    "sink.{name} needs sink.request_per = \"batch\": set both, or neither"
-                )));
+                    "sink.{name} needs sink.request_per = \"batch\""
+                ))
+                .advise("set both, or neither"));
             }
         }
         if self.request_per == RequestPer::Key
             && let Some(View { name, .. }) = views.iter().find(|view| view.key.is_empty())
         {
             return Err(wrong_setting(format!(
-                "sink.request_per = \"key\" needs a key, and the view `{name}` has none: set source.key"
-            )));
+                "sink.request_per = \"key\" needs a key, and the view `{name}` has none"
+            ))
+            .advise("set source.key"));
         }
         if self.request_per == RequestPer::Key && self.event_format != EventFormat::Plain {
             return Err(wrong_setting(
-                "sink.request_per = \"key\" skips changes, so previous rows would be wrong: remove \
-                 it or sink.event_format",
-            ));
+                "sink.request_per = \"key\" skips changes, so previous rows would be wrong",
+            )
+            .advise("remove it or sink.event_format"));
         }
         let has_body =
             self.body.is_some() || self.delete.iter().any(|delete| delete.body.is_some());
         if has_body && self.event_format.is_envelope() {
-            return Err(wrong_setting(
-                "sink.event_format defines the whole body: remove the body template, or set \
-                 sink.event_format = \"before-after\"",
-            ));
+            return Err(wrong_setting("sink.event_format defines the whole body")
+                .advise("remove the body template, or set sink.event_format = \"before-after\""));
         }
         if self.deletes == Selection::Ignore && self.delete.is_some() {
-            return Err(wrong_setting(
-                "sink.delete has no effect with sink.deletes = \"ignore\": remove one of them",
-            ));
+            return Err(
+                wrong_setting("sink.delete has no effect with sink.deletes = \"ignore\"")
+                    .advise("remove one of them"),
+            );
         }
         Ok(())
     }

@@ -62,9 +62,10 @@ impl Endpoint {
         for (name, text) in overrides.headers.as_ref().unwrap_or(&config.headers) {
             let name = name.to_lowercase();
             if KEY_HEADERS.contains(&name.as_str()) {
-                return Err(wrong_setting(format!(
-                    "the sink itself sets the header {name}: remove it"
-                )));
+                return Err(
+                    wrong_setting(format!("the sink itself sets the header {name}"))
+                        .advise("remove it"),
+                );
             } else if name == "content-type" {
                 content_type.get_or_insert(text.as_str());
             } else if is_for_host(text) {
@@ -188,13 +189,16 @@ impl Endpoint {
             "sink.url"
         };
         Err(wrong_template(format!(
-            "{setting} uses row.{}, but a deletion has only the key of `{}` ({}), so it would go to \
-             another URL: use only key columns in sink.delete.url, change source.key, or set \
-             sink.deletes = \"ignore\"",
+            "{setting} uses row.{}, but a deletion has only the key of `{}` ({}), so it \
+                 would go to another URL",
             used.join(", row."),
             view.name,
             key.join(", ")
-        )))
+        ))
+        .advise(
+            "use only key columns in sink.delete.url, change source.key, or set sink.deletes = \
+             \"ignore\"",
+        ))
     }
 
     pub fn warning(&self) -> Option<String> {

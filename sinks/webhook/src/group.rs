@@ -90,8 +90,9 @@ pub(crate) fn last_of_each_key<'a>(
             if earlier.timestamp == change.timestamp {
                 return Err(Error::permanent(
                     "wrong-envelope",
-                    "sink.request_per = \"key\" needs the upsert envelope: remove source.envelope",
-                ));
+                    "sink.request_per = \"key\" needs the upsert envelope",
+                )
+                .advise("remove source.envelope"));
             }
             progress.skip(earlier.id);
         }

@@ -1,6 +1,6 @@
 //! Interprets the endpoint's responses.
 
-use mz_sink_guest::{Error, Op, Response, Result};
+use mz_sink_guest::{Error, Failure, Op, Response, Result};
 use serde_json::Value;
 
 use crate::config::{Action, Config};
@@ -95,9 +95,9 @@ pub(crate) fn statuses(config: &Config, response: &Response, events: usize) -> R
     let mismatch = |setting: &str, pointer: &str, expected: &str| {
         let message = format!(
             "sink.results.{setting} is {pointer}, but the response does not have {expected} \
-             there: correct the setting, or remove it"
+                 there"
         );
-        Error::permanent("wrong-answer", message)
+        Error::permanent("wrong-answer", message).advise("correct the setting, or remove it")
     };
     let results = document
         .pointer(&rule.field)
@@ -157,7 +157,7 @@ fn corrected(config: &Config, status: u16, document: &Value) -> u16 {
 
 /// What happened, and what the operator can do about it. `status` differs from `http_status` if it
 /// comes from the response's body.
-pub(crate) fn describe(status: u16, http_status: u16, action: Action, op: Op) -> String {
+pub(crate) fn describe(status: u16, http_status: u16, action: Action, op: Op) -> Failure {
     let treat_as = |action: &str| format!("set sink.statuses = {{ {status} = \"{action}\" }}");
     let reject = || format!("to make such changes dead letters, {}", treat_as("reject"));
     let advice = match status {
@@ -213,8 +213,8 @@ pub(crate) fn describe(status: u16, http_status: u16, action: Action, op: Op) ->
     } else {
         format!("the body of the endpoint's {http_status} response counts as {status}")
     };
-    match advice {
-        Some(advice) => format!("{source}: {advice}"),
-        None => source,
+    Failure {
+        remedy: advice,
+        ..Failure::new(format!("http-{status}"), source)
     }
 }

@@ -43,15 +43,18 @@ impl Template {
         let has_placeholder = after("{{").any(is_host_placeholder);
         if has_placeholder && escaping == Escaping::Header {
             return Err(wrong_template(format!(
-                "{setting} combines a secret or signature placeholder with a template or another \
-                 placeholder: use it alone, or as `Bearer {{{{secret:NAME}}}}`. Only signatures \
-                 can be listed, as in `{{{{sign:OLD}}}} {{{{sign:NEW}}}}`"
-            )));
+                "{setting} combines a secret or signature placeholder with a template or \
+                     another placeholder"
+            ))
+            .advise(
+                "use it alone, or as `Bearer {{secret:NAME}}`. Only signatures can be listed, as \
+                 in `{{sign:OLD}} {{sign:NEW}}`",
+            ));
         } else if has_placeholder {
             return Err(wrong_template(format!(
-                "{setting} has a secret or signature placeholder, which only works in headers: add \
-                 it to sink.headers, alone or as `Bearer {{{{secret:NAME}}}}`"
-            )));
+                "{setting} has a secret or signature placeholder, which only works in headers"
+            ))
+            .advise("add it to sink.headers, alone or as `Bearer {{secret:NAME}}`"));
         }
         let is_raw = |filter: &str| {
             filter
@@ -61,9 +64,9 @@ impl Template {
         };
         if matches!(escaping, Escaping::Header | Escaping::Json) && after("|").any(is_raw) {
             return Err(wrong_template(format!(
-                "{setting} uses the filter raw, which only works in URLs and plain text; for a value that \
-                 is JSON, use as_json"
-            )));
+                "{setting} uses the filter raw, which only works in URLs and plain text"
+            ))
+            .advise("for a value that is JSON, use as_json"));
         }
         let nodes = liquid::parse(source).map_err(|reason| unusable(&setting, &reason))?;
         let has_outputs = source.contains("{{");

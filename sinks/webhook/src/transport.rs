@@ -115,10 +115,7 @@ impl<'a, H: Clock + Log> Transport for WebhookTransport<'a, H> {
         let mut is_throttled = false;
         for (event, status) in events.iter().zip(statuses) {
             let action = responses::action(config, status, event.change.op);
-            let failure = || {
-                let message = responses::describe(status, response.status, action, event.change.op);
-                Failure::new(format!("http-{status}"), message)
-            };
+            let failure = || responses::describe(status, response.status, action, event.change.op);
             is_throttled |= action == Action::Retry && status == 429;
             outcomes.push(match action {
                 Action::Done => Outcome::Accepted,

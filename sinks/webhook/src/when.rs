@@ -24,7 +24,7 @@ impl When {
         let condition = Condition::parse(source).map_err(|reason| {
             let advice = "write comparisons with `and`, `or` and `not`, without braces, parentheses \
                           or filters";
-            unusable(SETTING, &format!("{reason}; {advice}"))
+            unusable(SETTING, &reason).advise(advice)
         })?;
         // The first example of a put has every variable. Another view may have other columns.
         let example = |view| {
@@ -48,8 +48,8 @@ impl When {
             };
             if !possible.contains(&text) {
                 let possible = possible.join(", ");
-                let reason = format!("`{variable}` never has {text:?}; use one of {possible}");
-                return Err(unusable(SETTING, &reason));
+                let reason = format!("`{variable}` never has {text:?}");
+                return Err(unusable(SETTING, &reason).advise(format!("use one of {possible}")));
             }
         }
         Ok(Self(condition))

@@ -9,7 +9,7 @@ pub fn server_error(code: &str, message: &str) -> ServerError {
         code: Some(code.into()),
         message: message.into(),
         detail: None,
-        hint: None,
+        remedy: Vec::new(),
     }
 }
 
@@ -20,7 +20,7 @@ pub fn connection_lost(message: &str) -> ServerError {
         code: None,
         message: message.into(),
         detail: None,
-        hint: None,
+        remedy: Vec::new(),
     }
 }
 

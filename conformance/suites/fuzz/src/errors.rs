@@ -21,12 +21,9 @@ pub fn run(data: &[u8]) {
             code: code.map(Into::into),
             message: message.into(),
             detail: None,
-            hint: None,
+            remedy: Vec::new(),
         },
     };
     assert!(!error.code().is_empty());
-    // A text that resembles advice is quoted, which replaces its own quotation marks.
-    let quoted = message.replace(['“', '”'], "\"").replace('`', "'");
-    let shown = error.to_string();
-    assert!(shown.contains(message) || shown.contains(&format!("“{quoted}”")));
+    assert!(error.to_string().contains(message));
 }

@@ -112,10 +112,9 @@ const GUESTS: [Guest; 22] = [
 const VECTORS: &str = "core-vectors";
 
 /// No sink contains these, and optimising them takes longer than all that tests do with them.
-const UNOPTIMISED: [&str; 7] = [
+const UNOPTIMISED: [&str; 6] = [
     "mz-sink-compare",
     "mz-sink-message",
-    "mz-sink-preflight",
     "mz-sink-core",
     "mz-sink-replay",
     "core-purity",

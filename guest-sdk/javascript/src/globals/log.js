@@ -22,7 +22,7 @@ function shown(value) {
 }
 
 export function install() {
-  setReporter((text, field = 'mz:traceback') => log.trace(text, { [field]: '' }));
+  setReporter((text, field = 'mz:traceback', value = '') => log.trace(text, { [field]: value }));
   for (const [method, level] of Object.entries(LEVELS)) {
     console[method] = (...values) => log[level](values.map(shown).join(' '));
   }

@@ -7,7 +7,7 @@ from typing import Any, TypeVar, get_args
 
 from mz_sink import cursor, exact_json, exchanges, host, typed
 from mz_sink.batch import Batch, HostBatch
-from mz_sink.errors import Permanent, SinkError, report_traceback, sink_error
+from mz_sink.errors import Permanent, SinkError, report_remedy, report_traceback, sink_error
 from mz_sink.http_errors import library_error
 from mz_sink.sink import Context, Description, Envelope, Guarantee, Page, Sink
 
@@ -91,7 +91,9 @@ class Calls:
             except BaseException as raised:
                 report_traceback(raised)
                 cause = None if isinstance(raised, SinkError) else outcomes.refusal
-                raise sink_error(library_error(raised) or cause or raised, name) from raised
+                error = sink_error(library_error(raised) or cause or raised, name)
+                report_remedy(error)
+                raise error from raised
             finally:
                 exchanges.abandon()
 

@@ -30,12 +30,21 @@ class SinkError(Exception):
 
     kind = "unknown"
 
-    def __init__(self, code: str, message: str, *, retry_after_ms: int | None = None) -> None:
+    def __init__(
+        self,
+        code: str,
+        message: str,
+        *,
+        remedy: str | None = None,
+        retry_after_ms: int | None = None,
+    ) -> None:
         super().__init__(message)
         self.code = code
         """Stable and machine-readable, lower-case-with-dashes, for example `rate-limited`."""
         self.message = message
-        """What happened and what to do next. It must never contain row values or secrets."""
+        """What happened. It must never contain row values or secrets."""
+        self.remedy = remedy
+        """What the operator should do. It is shown as `help:`, and must not quote the target."""
         self.retry_after_ms = retry_after_ms
         """How long the target asked the client to wait."""
 
@@ -83,7 +92,9 @@ def sink_error(raised: BaseException, call: str) -> SinkError:
         return Conflict(raised.found if isinstance(raised.found, str) else None)
     if isinstance(raised, SinkError):
         message, pause = cut(str(raised.message), MESSAGE), raised.retry_after_ms
-        return type_of(raised.kind)(cut(str(raised.code), 64), message, retry_after_ms=whole(pause))
+        remedy = cut(str(raised.remedy), MESSAGE) if raised.remedy else None
+        code = cut(str(raised.code), 64)
+        return type_of(raised.kind)(code, message, remedy=remedy, retry_after_ms=whole(pause))
     # Before `write`, nothing can have been committed. During `write`, nobody knows.
     if call in ("write", "retire"):
         kind: type[SinkError] = Unknown
@@ -126,6 +137,12 @@ def report_traceback(raised: BaseException) -> None:
         text = "".join(cut(part.rstrip(), MESSAGE) + "\n" for part in parts).rstrip()
         tail = text.encode()[len(head.encode()) - TRACEBACK_BYTES :].decode(errors="ignore")
         host.get("log").emit("trace", head + tail, [("mz:traceback", "")])
+
+
+def report_remedy(error: SinkError) -> None:
+    """Sends the remedy of the error that the call is about to return."""
+    if error.remedy and "log" in host.present:
+        host.get("log").emit("trace", "", [("mz:remedy", error.remedy)])
 
 
 def place(raised: BaseException) -> str:

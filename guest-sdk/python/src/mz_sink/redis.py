@@ -111,13 +111,13 @@ def sink_error(reply: ErrorReply) -> SinkError:
 
     replied = f"Redis replied: {reply.message}"
     if has("OOM"):
-        advice = "Redis has reached maxmemory; raise it, or delete keys"
-        return Retryable("redis-out-of-memory", advice)
+        remedy = "raise it, or delete keys"
+        return Retryable("redis-out-of-memory", "Redis has reached maxmemory", remedy=remedy)
     if any(map(has, TRANSIENT)):
         return Retryable("redis-unavailable", replied)
     if has("NOPERM") or "ACL failure" in replied or "user executing the script" in replied:
-        advice = "`mz-wasm-sink check` prints the ACL that the sink needs"
-        return Permanent("redis-denied", f"{replied}; {advice}")
+        remedy = "`mz-wasm-sink check` prints the ACL that the sink needs"
+        return Permanent("redis-denied", replied, remedy=remedy)
     return Permanent("redis-refused", replied)
 
 

@@ -353,5 +353,6 @@ def _error(raised: BaseException, method: str, outcomes: exchanges.Outcomes) -> 
         error = found
     # The checkpoint is with the host and has not moved, so there is nothing to read back.
     if isinstance(error, Unknown):
-        return Retryable(error.code, error.message, retry_after_ms=error.retry_after_ms)
+        pause = error.retry_after_ms
+        return Retryable(error.code, error.message, remedy=error.remedy, retry_after_ms=pause)
     return error or Permanent("exception", describe(raised, method))

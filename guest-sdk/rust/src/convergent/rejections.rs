@@ -91,12 +91,15 @@ impl Rejections {
         Err(Error::permanent(
             "all-rows-rejected",
             format!(
-                "the server rejected {} rows of the snapshot of view `{}` and accepted none. The first \
-                 is a dead letter: {}. Fix the cause or the rows, and restart the sink. {ACCEPT_ADVICE}",
+                "the server rejected {} rows of the snapshot of view `{}` and accepted none. \
+                     The first is a dead letter: {}",
                 self.held.len(),
                 self.view,
                 self.held[0].message.trim_end_matches('.')
             ),
-        ))
+        )
+        .advise(format!(
+            "Fix the cause or the rows, and restart the sink. {ACCEPT_ADVICE}"
+        )))
     }
 }

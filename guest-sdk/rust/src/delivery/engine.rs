@@ -311,7 +311,7 @@ impl<'a, H: Http + Clock + Log, T: Transport> Delivery<'a, H, T> {
     /// Makes a row a dead letter, unless the row is already settled.
     pub fn reject(&mut self, id: RowId, position: u64, why: &Failure) -> Result {
         if !self.progress.is_settled(id) {
-            self.batch.reject(position, &why.code, &why.message)?;
+            self.batch.reject(position, &why.code, &why.text())?;
             self.acknowledge(id, position);
         }
         Ok(())
@@ -429,9 +429,13 @@ impl<'a, H: Http + Clock + Log, T: Transport> Delivery<'a, H, T> {
                 Outcome::Reject(why, detail) if detail.is_empty() => {
                     self.reject(id, position, &why)?
                 }
-                Outcome::Reject(Failure { code, message, .. }, detail) => {
-                    self.batch
-                        .reject_with_server_message(position, &code, &message, &detail)?;
+                Outcome::Reject(why, detail) => {
+                    self.batch.reject_with_server_message(
+                        position,
+                        &why.code,
+                        &why.text(),
+                        &detail,
+                    )?;
                     self.acknowledge(id, position);
                 }
                 Outcome::Retry(failure) => retry.get_or_insert((Vec::new(), failure)).0.push(event),
@@ -459,7 +463,7 @@ impl<'a, H: Http + Clock + Log, T: Transport> Delivery<'a, H, T> {
         let failures = counts.min().unwrap_or(1);
         if failures <= max_retries {
             let pause = Policy::SHORT.delay_ms(failures - 1, &failure);
-            let message = format!("{}; retrying in {pause} ms", failure.message);
+            let message = format!("{}; retrying in {pause} ms", failure.text());
             self.host.log(Level::Info, &message, &[]);
             self.requeue(events, pause);
         } else if events.len() > 1 {
@@ -469,7 +473,7 @@ impl<'a, H: Http + Clock + Log, T: Transport> Delivery<'a, H, T> {
                 self.requeue(half, requested);
             }
         } else {
-            let message = format!("{}; sink.max_retries is exhausted", failure.message);
+            let message = format!("{}; sink.max_retries is exhausted", failure.text());
             self.reject_all(&events, &Failure::new(failure.code, message))?;
         }
         Ok(None)

@@ -59,10 +59,10 @@ impl Embedder {
             }
             if sources.len() < transform.sources.len() {
                 return Err(invalid(format!(
-                    "the transform for `{}` has only some of its sources in view \
-                     `{}`: name the columns of one view as `view.column`",
+                    "the transform for `{}` has only some of its sources in view `{}`",
                     transform.attribute, view.name
-                )));
+                ))
+                .advise("name the columns of one view as `view.column`"));
             }
             let mut embedder = Self::new(transform, sources);
             if transforms
@@ -161,12 +161,16 @@ pub fn lost_source(
             let column = source.strip_prefix(&prefix).unwrap_or(source);
             former.column_type(column).is_some()
         })?;
-        Some(invalid(format!(
-            "view `{}` no longer has `{source}`, which a transform embeds: restore the column, or \
-             change `sources`, naming those of other views as `view.column`, and run \
-             `mz-wasm-sink resnapshot`",
-            view.name
-        )))
+        Some(
+            invalid(format!(
+                "view `{}` no longer has `{source}`, which a transform embeds",
+                view.name
+            ))
+            .advise(
+                "restore the column, or change `sources`, naming those of other views as \
+             `view.column`, and run `mz-wasm-sink resnapshot`",
+            ),
+        )
     })
 }
 
@@ -178,9 +182,10 @@ pub fn with_columns(view: &View, embedders: &[Embedder]) -> Result<View, Error> 
         let attribute = &embedder.settings.attribute;
         if view.key.is_empty() {
             return Err(invalid(format!(
-                "the transform for `{attribute}` needs a key in view `{}`: set `source.key`",
+                "the transform for `{attribute}` needs a key in view `{}`",
                 view.name
-            )));
+            ))
+            .advise("set `source.key`"));
         }
         for (name, ty) in [
             (attribute.clone(), ColumnType::Other("real[]".into())),
@@ -188,10 +193,10 @@ pub fn with_columns(view: &View, embedders: &[Embedder]) -> Result<View, Error> 
         ] {
             if extended.columns.iter().any(|column| column.name == name) {
                 return Err(invalid(format!(
-                    "view `{}` or another transform already has a column `{name}`: choose another \
-                     `attribute` for the transform",
+                    "view `{}` or another transform already has a column `{name}`",
                     view.name
-                )));
+                ))
+                .advise("choose another `attribute` for the transform"));
             }
             let nullable = true;
             extended.columns.push(Column { name, ty, nullable });

@@ -137,8 +137,10 @@ impl Embedder {
             let message = format!("{} returned {what}", self.origin());
             (fault, Error::retryable("unexpected-embeddings", message))
         };
-        let parsed: ResponseBody = serde_json::from_slice(body)
-            .map_err(|_| malformed("a response without embeddings: check `endpoint`"))?;
+        let parsed: ResponseBody = serde_json::from_slice(body).map_err(|_| {
+            let (fault, error) = malformed("a response without embeddings");
+            (fault, error.advise("check `endpoint`"))
+        })?;
         let mut vectors: Vec<_> = (0..texts).map(|_| None).collect();
         // Gemini omits `index` when it is 0. So if any item has an index, a missing index means 0.
         let has_indexes = parsed.data.iter().any(|item| item.index.is_some());
@@ -146,13 +148,11 @@ impl Embedder {
             let index = item.index.unwrap_or(if has_indexes { 0 } else { position });
             let size = item.embedding.len();
             if size != *dimensions as usize {
-                let message = format!(
-                    "model `{model}` returns vectors with {size} dimensions: set `dimensions` of \
-                     `{attribute}` to this number"
-                );
+                let message = format!("model `{model}` returns vectors with {size} dimensions");
                 return Err((
                     Fault::WrongSize,
-                    Error::permanent("embedding-dimensions", message),
+                    Error::permanent("embedding-dimensions", message)
+                        .advise(format!("set `dimensions` of `{attribute}` to this number")),
                 ));
             }
             match vectors.get_mut(index) {
@@ -205,12 +205,12 @@ impl Embedder {
             .iter()
             .filter_map(|name| body["error"][name].as_str());
         if status == 402 || labels.any(|label| NO_CREDIT.contains(&label)) {
-            let hint = ", because the account has no credit: add credit or raise its spending limit, \
-                        and start the sink again";
-            return (
-                Fault::Fatal,
-                Error::permanent("embeddings-no-credit", message(hint)),
+            let error = Error::permanent(
+                "embeddings-no-credit",
+                message(", because the account has no credit"),
             );
+            let remedy = "add credit or raise its spending limit, and start the sink again";
+            return (Fault::Fatal, error.advise(remedy));
         }
         let fault = match status {
             400 | 413 | 422 => Fault::Invalid,
@@ -220,12 +220,9 @@ impl Embedder {
             _ => Fault::Fatal,
         };
         let error = match status {
-            401 | 403 => Error::permanent(
-                "embeddings-unauthorized",
-                message(
-                    ": check the secret that `api_key_secret` names. For Azure, give it \
+            401 | 403 => Error::permanent("embeddings-unauthorized", message("")).advise(
+                "check the secret that `api_key_secret` names. For Azure, give it \
                      `header = \"api-key\"` and `template = \"{}\"`",
-                ),
             ),
             408 | 409 | 425 | 429 | 500.. => Error::Retryable(
                 Failure::new("embeddings-unavailable", message(""))
@@ -237,8 +234,8 @@ impl Embedder {
                 } else {
                     ""
                 };
-                let hint = format!("{evidence}: check `endpoint` and `model`");
-                Error::permanent("embeddings-refused", message(&hint))
+                Error::permanent("embeddings-refused", message(evidence))
+                    .advise("check `endpoint` and `model`")
             }
         };
         (fault, error)

@@ -21,7 +21,11 @@ pub use crate::delivery::Outcome;
 use crate::delivery::{Progress, Snapshot};
 use crate::documents::Host;
 use crate::event_format::{Change, EventFormat};
-use crate::{Batch, Context, Description, Diagnose, Error, Http, Request, Response, Result, Sink};
+use crate::wording::report_finding;
+use crate::{
+    Batch, Context, Description, Diagnose, Error, Failure, Http, Level, Request, Response, Result,
+    Sink,
+};
 use publisher::Publisher;
 
 /// The maximum length of a view name, chosen to leave room within the 1,024 bytes of a Pub/Sub
@@ -50,7 +54,7 @@ pub trait Queue: DeserializeOwned + JsonSchema {
 
     /// Runs the checks of [`Diagnose::diagnose`] against the queue, and returns warnings. Sends no
     /// message.
-    fn diagnose(&self, host: &impl Http) -> Result<Vec<String>>;
+    fn diagnose(&self, host: &impl Http) -> Result<Vec<Failure>>;
 }
 
 /// The settings that are common to all queue sinks.
@@ -154,11 +158,11 @@ impl<H: Host, Q: Queue> Sink for QueueSink<H, Q> {
         if let Some(name) =
             names.find(|name| name.len() > MAX_VIEW_NAME_BYTES || name.contains(is_refused))
         {
-            let message = format!(
-                "the view name {name:?} cannot be a message attribute; give the view a `name` of at \
-                 most {MAX_VIEW_NAME_BYTES} bytes without control characters"
-            );
-            return Err(Error::permanent("invalid-config", message));
+            let message = format!("the view name {name:?} cannot be a message attribute");
+            return Err(Error::permanent("invalid-config", message).advise(format!(
+                "give the view a `name` of at most {MAX_VIEW_NAME_BYTES} bytes without \
+                     control characters"
+            )));
         }
         let sink = Self {
             host,
@@ -180,6 +184,9 @@ impl<H: Host, Q: Queue> Sink for QueueSink<H, Q> {
 
 impl<H: Host, Q: Queue> Diagnose for QueueSink<H, Q> {
     fn diagnose(&mut self) -> Result<Vec<String>> {
-        self.context.config.diagnose(&self.host)
+        for warning in self.context.config.diagnose(&self.host)? {
+            report_finding(&self.host, Level::Warn, &warning, "");
+        }
+        Ok(Vec::new())
     }
 }

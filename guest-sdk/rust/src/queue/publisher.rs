@@ -148,10 +148,9 @@ impl<'a, H: Host, Q: Queue> Publisher<'a, H, Q> {
     }
 
     fn reject_oversized(&mut self, position: u64, id: RowId, bytes: usize, limit: &str) -> Result {
-        let message = format!(
-            "the message has {bytes} bytes, which exceeds {limit}; shorten or omit large columns in the view"
-        );
-        let why = Failure::new("message-too-large", message);
+        let message = format!("the message has {bytes} bytes, which exceeds {limit}");
+        let why = Failure::new("message-too-large", message)
+            .advise("shorten or omit large columns in the view");
         self.delivery.reject(id, position, &why)
     }
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use axum::Json;
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
+use mz_sink_message::Message;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use utoipa::ToSchema;
@@ -70,8 +71,8 @@ impl Audited {
         let tenant = self.name.tenant.clone();
         let sink = format!("*{action}");
         let begun = self.admin.audit.begin(&Name { tenant, sink }, action);
-        let text =
-            format!("another {action} for this tenant is in progress; try again when it finishes");
+        let text = Message::new(format!("another {action} for this tenant is in progress"))
+            .advise("try again when it finishes");
         begun.map_err(|_| Problem::conflict("busy", text))
     }
 
@@ -145,7 +146,8 @@ impl Audited {
             done
         });
         doing.await.unwrap_or_else(|_| {
-            let text = "the process is shutting down, or the action failed; see the log";
+            let text = Message::new("the process is shutting down, or the action failed")
+                .advise("see the log");
             Err(Problem::failed("not-finished", text).into())
         })
     }
@@ -211,7 +213,7 @@ pub(super) async fn restart(action: Action) -> Answer {
     let sink = action.sink.clone();
     let work = async move {
         if sink.wish().is_paused {
-            let text = "the sink is paused; resume it instead";
+            let text = Message::new("the sink is paused").advise("resume it instead");
             return Err(Problem::conflict("paused", text).into());
         }
         match sink.restart() {

@@ -6,6 +6,7 @@ use axum::Json;
 use axum::extract::{FromRequest, FromRequestParts, Path, Request};
 use axum::http::StatusCode;
 use axum::http::request::Parts;
+use mz_sink_message::Message;
 use serde::de::DeserializeOwned;
 
 use super::Admin;
@@ -32,8 +33,9 @@ pub(super) fn require_private(parts: &Parts) -> Result<(), Problem> {
 }
 
 pub(super) fn unauthorized() -> Problem {
-    let text = "the token is missing or unknown; send it as `authorization: Bearer TOKEN`, or set \
-                MZ_WASM_SINK_TOKEN for a command";
+    let text = Message::new("the token is missing or unknown").advise(
+        "send it as `authorization: Bearer TOKEN`, or set MZ_WASM_SINK_TOKEN for a command",
+    );
     Problem::new(StatusCode::UNAUTHORIZED, "unauthorized", text)
 }
 
@@ -88,7 +90,8 @@ impl FromRequestParts<Admin> for Operator {
         match caller.scope {
             Scope::Operator => Ok(Self),
             Scope::Tenant(_) => {
-                let text = "a tenant token does not allow this action; ask the operator";
+                let text = Message::new("a tenant token does not allow this action")
+                    .advise("ask the operator");
                 Err(Problem::new(StatusCode::FORBIDDEN, "read-only", text))
             }
         }
@@ -107,7 +110,7 @@ pub(super) struct SinkPath {
 pub(super) async fn name_in_path(parts: &mut Parts) -> Result<Name, Problem> {
     let path = Path::<SinkPath>::from_request_parts(parts, &()).await;
     let Path(SinkPath { tenant, sink }) =
-        path.map_err(|error| Problem::bad_request("path", error))?;
+        path.map_err(|error| Problem::bad_request("path", Message::new(error)))?;
     Ok(Name { tenant, sink })
 }
 
@@ -136,6 +139,6 @@ impl<T: DeserializeOwned> FromRequest<Admin> for Body<T> {
     async fn from_request(request: Request, admin: &Admin) -> Result<Self, Problem> {
         let json = Json::<T>::from_request(request, admin).await;
         json.map(|Json(body)| Self(body))
-            .map_err(|error| Problem::bad_request("body", error))
+            .map_err(|error| Problem::bad_request("body", Message::new(error)))
     }
 }

@@ -9,6 +9,7 @@ use axum::http::request::Parts;
 use axum::http::{StatusCode, header};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use mz_sink_message::Message;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use utoipa::ToSchema;
@@ -198,7 +199,7 @@ async fn receive(request: Request, max_bytes: u64) -> Result<Upload, Problem> {
         })?;
     let body = body.map_err(|_| too_large())?;
     let upload = tokio::task::spawn_blocking(move || decode(&body)).await;
-    let upload = upload.map_err(|error| Problem::failed("not-finished", error))??;
+    let upload = upload.map_err(|error| Problem::failed("not-finished", Message::new(error)))??;
     match &upload.component {
         Some(component) if component.len() as u64 > max_bytes => Err(too_large()),
         _ => Ok(upload),
@@ -206,12 +207,12 @@ async fn receive(request: Request, max_bytes: u64) -> Result<Upload, Problem> {
 }
 
 fn decode(body: &[u8]) -> Result<Upload, Problem> {
-    let invalid = |text: String| Problem::bad_request("body", text);
+    let invalid = |text: Message| Problem::bad_request("body", text);
     let Deployment {
         config,
         component,
         reference,
-    } = serde_json::from_slice(body).map_err(|error| invalid(error.to_string()))?;
+    } = serde_json::from_slice(body).map_err(|error| invalid(Message::new(error)))?;
     if component.is_some() && reference.is_some() {
         return Err(invalid("set either `component` or `reference`".into()));
     }
@@ -219,9 +220,10 @@ fn decode(body: &[u8]) -> Result<Upload, Problem> {
         .as_ref()
         .is_some_and(|reference| reference.len() > MAX_REFERENCE)
     {
-        return Err(invalid(format!(
-            "`reference` is longer than {MAX_REFERENCE} bytes; name a built-in sink or an image"
-        )));
+        return Err(invalid(
+            Message::new(format!("`reference` is longer than {MAX_REFERENCE} bytes"))
+                .advise("name a built-in sink or an image"),
+        ));
     }
     let component = component
         .map(|text| STANDARD.decode(text.replace(['\n', '\r'], "")))
@@ -229,7 +231,7 @@ fn decode(body: &[u8]) -> Result<Upload, Problem> {
     Ok(Upload {
         config,
         component: component
-            .map_err(|error| invalid(format!("`component` is not valid Base64: {error}")))?,
+            .map_err(|error| invalid(format!("`component` is not valid Base64: {error}").into()))?,
         reference,
     })
 }

@@ -9,6 +9,7 @@ use axum::extract::{Query, State};
 use axum::response::Sse;
 use axum::response::sse::{Event, KeepAlive};
 use futures::stream::{self, Stream, StreamExt};
+use mz_sink_message::Message;
 use serde::{Deserialize, Serialize};
 use tokio::sync::broadcast::error::RecvError;
 use utoipa::IntoParams;
@@ -85,7 +86,7 @@ pub(super) async fn log(
     caller: Caller,
     query: Result<Query<LogQuery>, QueryRejection>,
 ) -> Result<Events, Problem> {
-    let Query(query) = query.map_err(|error| Problem::bad_request("query", error))?;
+    let Query(query) = query.map_err(|error| Problem::bad_request("query", Message::new(error)))?;
     let only = match &query.sink {
         None => None,
         Some(name) => {

@@ -8,6 +8,7 @@ use axum::http::header::{self, HeaderName, HeaderValue};
 use axum::http::{Method, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
+use mz_sink_message::{Message, quoted_setting};
 
 use super::Admin;
 use super::caller::Local;
@@ -49,8 +50,10 @@ async fn accept(admin: &Admin, request: Request) -> Result<Request, Problem> {
     let headers = request.headers();
     let is_local = request.extensions().get::<Local>().is_some();
     if !is_local && !is_own_host(headers, &admin.hosts) {
-        let text = "the request's host name is not allowed; use the process's address, or add the \
-                    name to `admin.hosts`";
+        let text = Message::new("the request's host name is not allowed").advise_with(
+            "use the process's address, or add the name to {}",
+            [quoted_setting("admin.hosts")],
+        );
         return Err(Problem::new(
             StatusCode::MISDIRECTED_REQUEST,
             "unknown-host",
@@ -79,11 +82,11 @@ async fn accept(admin: &Admin, request: Request) -> Result<Request, Problem> {
 }
 
 pub(super) async fn unknown_path() -> Problem {
-    let text = "there is no such path; see /openapi.json";
+    let text = Message::new("there is no such path").advise("see /openapi.json");
     Problem::new(StatusCode::NOT_FOUND, "unknown-path", text)
 }
 
 pub(super) async fn unknown_method() -> Problem {
-    let text = "this path does not support the method; see /openapi.json";
+    let text = Message::new("this path does not support the method").advise("see /openapi.json");
     Problem::new(StatusCode::METHOD_NOT_ALLOWED, "unknown-method", text)
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use axum::Json;
 use axum::extract::State;
+use mz_sink_message::Message;
 
 use super::Admin;
 use super::caller::{Sink, SinkPath};
@@ -50,5 +51,5 @@ pub(super) async fn with_dead_letters(
     });
     names
         .await
-        .map_err(|error| Problem::failed("panicked", error))
+        .map_err(|error| Problem::failed("panicked", Message::new(error)))
 }

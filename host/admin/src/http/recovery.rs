@@ -10,6 +10,7 @@ use axum::Json;
 use axum::extract::{FromRequestParts, Path};
 use axum::http::StatusCode;
 use axum::http::request::Parts;
+use mz_sink_message::Message;
 use serde::Deserialize;
 use serde_json::Value;
 use utoipa::ToSchema;
@@ -93,7 +94,7 @@ impl Audited {
             operations.recover(name, command).await
         });
         read.await
-            .map_err(|error| Problem::failed("not-finished", error))?
+            .map_err(|error| Problem::failed("not-finished", Message::new(error)))?
     }
 }
 
@@ -135,8 +136,8 @@ impl Recoverable {
     fn require_values(&self) -> Result<(), Problem> {
         let caller = &self.0.caller;
         if caller.scope == Scope::Operator && caller.digest.is_some() {
-            let text = "an operator's token cannot read row values; run the command on the \
-                        server, or use the tenant's `recovery_token`";
+            let text = Message::new("an operator's token cannot read row values")
+                .advise("run the command on the server, or use the tenant's `recovery_token`");
             return Err(Problem::new(StatusCode::FORBIDDEN, "no-values", text));
         }
         Ok(())
@@ -201,8 +202,9 @@ pub(super) async fn last_failure(sink: Recoverable) -> Response {
         return Ok(Json(failure));
     }
     if admin.fleet.get(&audited.name).is_none() {
-        let text = "another pod runs this sink, and only that one has its last failure; \
-                    try again, or run the command in that pod";
+        let text =
+            Message::new("another pod runs this sink, and only that one has its last failure")
+                .advise("try again, or run the command in that pod");
         return Err(Problem::conflict("other-shard", text).into());
     }
     audited.log_start("show-failure");

@@ -4,6 +4,7 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
+use mz_sink_message::Message;
 
 use super::Admin;
 use super::caller::{Operator, Sink, SinkPath};
@@ -22,7 +23,7 @@ pub(super) async fn metrics(State(admin): State<Admin>, caller: Caller) -> Respo
     const FORM: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
     match metrics::text(&admin.fleet, &caller.scope) {
         Ok(text) => ([(CONTENT_TYPE, FORM)], text).into_response(),
-        Err(error) => Problem::failed("metrics", error).into_response(),
+        Err(error) => Problem::failed("metrics", Message::new(error)).into_response(),
     }
 }
 

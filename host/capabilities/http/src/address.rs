@@ -31,7 +31,7 @@ impl AddressRules {
     pub fn parse(field: &str, private: &[String], nat64: &[String]) -> Result<Self, PolicyError> {
         let wrong = |field: &str, reason: String| PolicyError::Setting {
             field: field.into(),
-            reason,
+            reason: reason.into(),
         };
         let range = |text: &String| {
             let address = || text.parse::<IpAddr>().ok().map(IpNet::from);

@@ -3,6 +3,7 @@
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, STANDARD_PAD_INDIFFERENT};
 use http::HeaderValue;
+use mz_sink_message::Message;
 use percent_encoding::percent_decode;
 use url::Url;
 
@@ -39,7 +40,7 @@ impl Login {
     ///
     /// # Errors
     /// Returns a warning if a placeholder is only part of the user name or password.
-    pub(super) fn parse(header: &str) -> Result<Option<Self>, String> {
+    pub(super) fn parse(header: &str) -> Result<Option<Self>, Message> {
         let login = header
             .split_once(' ')
             .filter(|(scheme, _)| scheme.eq_ignore_ascii_case("basic"))
@@ -69,7 +70,7 @@ impl Login {
         &self,
         credentials: &Credentials,
         url: &Url,
-    ) -> Result<HeaderValue, String> {
+    ) -> Result<HeaderValue, Message> {
         let mut login = Vec::new();
         for (part, is_user) in self.0.iter().zip([true, false]) {
             match part {
@@ -110,7 +111,7 @@ mod tests {
     }
 
     /// The login that the server gets, if the host replaces it.
-    fn sent(login: &str, url: &str) -> Result<Option<String>, String> {
+    fn sent(login: &str, url: &str) -> Result<Option<String>, Message> {
         let Some(login) = Login::parse(&format!("Basic {}", STANDARD.encode(login)))? else {
             return Ok(None);
         };
@@ -148,8 +149,8 @@ mod tests {
             ("{{secret:a}}", URL, "the whole password"),
         ] {
             let warning = sent(login, url).unwrap_err();
-            assert!(warning.contains(reason), "{login}: {warning}");
-            assert!(!warning.contains("canary"), "{warning}");
+            assert!(warning.to_string().contains(reason), "{login}: {warning}");
+            assert!(!warning.to_string().contains("canary"), "{warning}");
         }
     }
 

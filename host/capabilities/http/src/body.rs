@@ -94,18 +94,19 @@ impl<'a> Body<'a> {
         // Limit the encoded size too, because any amount of input can decode to nothing.
         let received = self.received.saturating_add(part.len() as u64);
         usage.check(Limit::HttpResponse, received, self.allowed)?;
-        let taken = match &mut self.way {
-            _ if part.is_empty() => Ok(0),
-            Way::Plain(decoded) => decoded.write(part),
-            Way::Gzip(decoder) => decoder.write(part),
-            Way::Deflate(decoder) => decoder.write(part),
-            Way::Unknown(encoding) => {
-                return Err(HttpError::MaybeSent(format!(
+        let taken =
+            match &mut self.way {
+                _ if part.is_empty() => Ok(0),
+                Way::Plain(decoded) => decoded.write(part),
+                Way::Gzip(decoder) => decoder.write(part),
+                Way::Deflate(decoder) => decoder.write(part),
+                Way::Unknown(encoding) => {
+                    return Err(HttpError::MaybeSent(format!(
                     "the response has the content-encoding {encoding:?}, which the host cannot \
                      scan for secrets; the server must use {ACCEPTED}, as requested"
-                )));
-            }
-        };
+                ).into()));
+                }
+            };
         let taken = taken.map_err(failure)?;
         if taken == 0 && !part.is_empty() {
             return Err(failure(io::ErrorKind::WriteZero.into()));
@@ -135,7 +136,9 @@ impl<'a> Body<'a> {
 fn failure(error: io::Error) -> HttpError {
     match error.downcast::<Exceeded>() {
         Ok(exceeded) => exceeded.into(),
-        Err(error) => HttpError::MaybeSent(format!("the response cannot be decoded: {error}")),
+        Err(error) => {
+            HttpError::MaybeSent(format!("the response cannot be decoded: {error}").into())
+        }
     }
 }
 
@@ -269,7 +272,7 @@ mod tests {
         for encoding in ["br", "gzip, gzip", "zstd"] {
             match received(&[SECRET], encoding, b"\x01\x02", 1).await {
                 Err(HttpError::MaybeSent(text)) => {
-                    assert!(text.contains("must use gzip"), "{text}")
+                    assert!(text.to_string().contains("must use gzip"), "{text}")
                 }
                 other => panic!("{other:?}"),
             }

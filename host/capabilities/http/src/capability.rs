@@ -2,7 +2,7 @@
 
 use mz_sink_config::Config;
 use mz_sink_message::redact::without_tokens;
-use mz_sink_preflight::Finding;
+use mz_sink_message::{Finding, Message, assign_in, setting};
 use mz_sink_sandbox::{Capability, SetupError, StoreData};
 use wasmtime::component::Linker;
 
@@ -21,10 +21,17 @@ pub struct HttpState {
 impl Capability for HttpClient {
     const NAME: &str = "http";
     const DESCRIPTION: &str = "send HTTP requests to the URLs that you grant";
-    const NOT_GRANTED: &str = "the component requests HTTP, but nothing is granted; add \
-        `http = [\"https://...\"]` in [grants]";
-    const NOT_IMPORTED: &str =
-        "HTTP is granted, but the component does not use it; remove grants.http";
+
+    fn not_granted() -> Message {
+        Message::new("the component requests HTTP, but nothing is granted")
+            .advise_with("add {}", [assign_in("grants", "http", "[\"https://...\"]")])
+    }
+
+    fn not_imported() -> Message {
+        Message::new("HTTP is granted, but the component does not use it")
+            .advise_with("remove {}", [setting("grants.http")])
+    }
+
     const HAS_SECTION: bool = false;
 
     type State = HttpState;

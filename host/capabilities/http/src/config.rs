@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use mz_sink_config::{self as config, Config, ConfigError, SecretValue};
-use mz_sink_preflight::{Finding, Level};
+use mz_sink_message::{Finding, Level, Message};
 use mz_sink_sandbox::SetupError;
 
 use crate::proxy::proxy;
@@ -16,7 +16,7 @@ use crate::{
 
 /// Builds the client. Reads the secrets.
 pub(crate) fn client(config: &Config) -> Result<HttpClient, SetupError> {
-    let refused = |error: PolicyError| config.refused(error);
+    let refused = |error: PolicyError| config.refused(error.message());
     let policy = parse_policy(config)?;
     let stand_ins = config.test.stand_ins.iter();
     let stand_ins = stand_ins.map(|(place, url)| EndpointOverride::new("test.emulate", place, url));
@@ -44,7 +44,7 @@ pub(crate) fn client(config: &Config) -> Result<HttpClient, SetupError> {
     };
     HttpClient::with_egress(options, &Egress { tls, proxy }).map_err(|error| SetupError::Failed {
         code: "http",
-        message: error.to_string(),
+        message: Message::new(error),
     })
 }
 
@@ -52,7 +52,7 @@ pub(crate) fn client(config: &Config) -> Result<HttpClient, SetupError> {
 pub fn parse_policy(config: &Config) -> Result<HttpPolicy, ConfigError> {
     let grants: Vec<_> = config.grants.http.iter().map(granted).collect();
     let policy = HttpPolicy::parse(&grants, &config.grants.nat64);
-    policy.map_err(|error| config.refused(error))
+    policy.map_err(|error| config.refused(error.message()))
 }
 
 /// Checks that the secrets which the sink may send can be read.
@@ -65,7 +65,7 @@ pub fn check_secrets(config: &Config) -> Finding {
             let names: Vec<_> = secrets.iter().map(|secret| secret.name.as_str()).collect();
             Finding::ok("secrets", "", format!("can be read: {}", names.join(", ")))
         }
-        Err(error) => Finding::bad("secrets", "", Level::Error, error),
+        Err(error) => Finding::new("secrets", "", Level::Error, error.message()),
     }
 }
 
@@ -224,7 +224,7 @@ impl SecretSnapshot {
         let identities = identities.collect::<Result<_, _>>()?;
         let secrets = values.into_iter().enumerate().map(|(index, value)| {
             let new = bound(&value).map(|secret| (value, secret));
-            let new = new.map_err(|error| config.refused(error));
+            let new = new.map_err(|error| config.refused(error.message()));
             let before = last.and_then(|last| last.secrets.get(index));
             or_before(new, before, &mut errors)
         });
@@ -233,7 +233,7 @@ impl SecretSnapshot {
         let signing = signing.map(|(index, (name, rule, scheme))| {
             let new = SigningRule::new(name, &rule.hosts, scheme.clone());
             let new = new.map(|rule| (scheme, rule));
-            let new = new.map_err(|error| config.refused(error));
+            let new = new.map_err(|error| config.refused(error.message()));
             let before = last.and_then(|last| last.signing.get(index));
             or_before(new, before, &mut errors)
         });

@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 
 use http::HeaderName;
+use mz_sink_message::Message;
 use url::{Origin, Url};
 
 use super::HttpError;
@@ -161,7 +162,7 @@ impl Credentials {
     }
 
     /// See [`Secrets::basic`].
-    pub(super) fn basic(&self, name: &str, is_user: bool, url: &Url) -> Result<&str, String> {
+    pub(super) fn basic(&self, name: &str, is_user: bool, url: &Url) -> Result<&str, Message> {
         self.secrets.basic(name, is_user, url)
     }
 

@@ -1,6 +1,7 @@
 //! Denied requests. The guest gets only a code, and the operator gets the details.
 
 use mz_sink_message::redact::{HIDDEN, may_have_token, without_tokens};
+use mz_sink_message::{Message, Part, assign_in, fill, text};
 
 /// The denial code that a guest sees.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,11 +41,11 @@ pub struct Denial {
     pub code: Denied,
     /// For the operator: what was denied, and the line of the configuration that would allow it.
     /// Omits the path and the body, because both may contain row values.
-    pub text: String,
+    pub text: Message,
 }
 
 impl Denial {
-    pub(super) fn new(code: Denied, text: String) -> Self {
+    pub(super) fn new(code: Denied, text: Message) -> Self {
         Self { code, text }
     }
 
@@ -62,9 +63,10 @@ impl Denial {
         let note = may_have_token(url).then(|| format!(", with its path in place of {HIDDEN}"));
         let note = note.unwrap_or_default();
         let url = without_tokens(url);
-        let text = format!(
-            "{what}; to allow it, change its entry to \
-             `http = [{{ url = {url:?}, {setting} = [{values}] }}]` in [grants]{note}"
+        let entry = format!("[{{ url = {url:?}, {setting} = [{values}] }}]");
+        let text = Message::new(what).advise_with(
+            "to allow it, change its entry to {}{}",
+            [assign_in("grants", "http", &entry), text(note)],
         );
         Self { code, text }
     }
@@ -72,9 +74,10 @@ impl Denial {
 
 /// Advises adding `origin` to a list. If that has only some of its paths, the others may belong to
 /// other tenants. The denied path is not shown, because it can hold row values.
-pub(super) fn addition(list: &str, origin: &str, table: &str, has_paths: bool) -> String {
+pub(super) fn addition(list: &str, origin: &str, table: &str, has_paths: bool) -> Vec<Part> {
     let path = if has_paths { "/PATH" } else { "" };
     let note = has_paths.then_some(", with only the path that it needs");
     let note = note.unwrap_or_default();
-    format!("to allow it, add `{list} = [\"{origin}{path}\"]` in [{table}]{note}")
+    let entry = assign_in(table, list, &format!("[\"{origin}{path}\"]"));
+    fill("to allow it, add {}{}", [entry, text(note)])
 }

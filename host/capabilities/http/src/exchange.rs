@@ -5,6 +5,7 @@ use std::error::Error as _;
 use std::time::{Duration, SystemTime};
 
 use hyper::ext::ReasonPhrase;
+use mz_sink_message::{Message, Part, fill, setting};
 use reqwest::StatusCode;
 use reqwest::header::{
     ACCEPT_ENCODING, CONTENT_ENCODING, CONTENT_LENGTH, HeaderMap, HeaderName, HeaderValue, RANGE,
@@ -32,9 +33,13 @@ use url::Origin;
 /// end keeps the connection usable.
 const OPTIONAL_BODY_WAIT: Duration = Duration::from_secs(1);
 
-/// Ends the error of a request that has reached the operator's time limit.
-pub(super) const TIMEOUT_ADVICE: &str =
-    ", which may get the request again; if it needs longer, raise limits.http_timeout";
+/// The remedy for a request that has reached `limits.http_timeout`.
+pub(super) fn timeout_remedy() -> Vec<Part> {
+    fill(
+        "if it needs longer, raise {}",
+        [setting("limits.http_timeout")],
+    )
+}
 
 /// The state that all clones of a client share.
 pub(super) struct Shared {
@@ -65,7 +70,7 @@ impl Shared {
         let fresh = timeout_at(ends, self.keyring.fresh()).await;
         ready.renew(fresh.map_err(|_| {
             let timeout = ready.timeout;
-            HttpError::NotSent(format!("the secrets were not reloaded within {timeout:?}"))
+            HttpError::NotSent(format!("the secrets were not reloaded within {timeout:?}").into())
         })?);
         self.authorize(ready, ends).await?;
         let response = self.attempt(ready, (limiters, ends), budget).await?;
@@ -85,11 +90,13 @@ impl Shared {
             Ok(Err(error)) => Err(error),
             // Return a retryable error: a sink treats the status as final, but the secret's source
             // may recover.
-            _ => Err(HttpError::NotSent(format!(
-                "the server responded with {}, and the secrets cannot be reloaded; check their \
-                 files and commands",
-                response.status
-            ))),
+            _ => Err(HttpError::NotSent(
+                Message::new(format!(
+                    "the server responded with {}, and the secrets cannot be reloaded",
+                    response.status
+                ))
+                .advise("check their files and commands"),
+            )),
         }
     }
 
@@ -113,14 +120,14 @@ impl Shared {
         };
         // Boxes keep the rare paths out of the future that is copied and allocated for every request.
         let signing = timeout_at(ends, Box::pin(obtain)).await.map_err(|_| {
-            rule.no_credentials(&format!(
-                "none arrived within {:?}; check that this machine can reach the identity's endpoint",
-                ready.timeout
-            ))
+            rule.no_credentials(
+                Message::new(format!("none arrived within {:?}", ready.timeout))
+                    .advise("check that this machine can reach the identity's endpoint"),
+            )
         })??;
         if let Some(rule) = signing {
             let masked = self.keyring.mask_token(&rule);
-            masked.map_err(|error| rule.no_credentials(&error.to_string()))?;
+            masked.map_err(|error| rule.no_credentials(Message::new(error)))?;
             ready.signing = vec![rule];
         }
         Ok(())
@@ -161,10 +168,9 @@ impl Shared {
             return Err(HttpError::Denied(self.options.policy.other_place(url)));
         };
         let client = timeout_at(ends, route.client()).await.map_err(|_| {
-            HttpError::NotSent(format!(
-                "{} was not resolved within {timeout:?}",
-                address(url)
-            ))
+            HttpError::NotSent(
+                format!("{} was not resolved within {timeout:?}", address(url)).into(),
+            )
         })??;
         let mut headers = ready.headers.clone();
         let now = SystemTime::now();
@@ -191,13 +197,16 @@ impl Shared {
         // It is not known here whether anything was sent, so the server may have processed the
         // request.
         timeout_at(ends, exchange).await.map_err(|_| {
+            let problem = Message::new(format!(
+                "no answer within {timeout:?} from {}",
+                address(url)
+            ));
             // A sink can choose a shorter timeout, which the setting would not change.
-            let is_limit = timeout == self.options.timeout;
-            let advice = if is_limit { TIMEOUT_ADVICE } else { "" };
-            let server = address(url);
-            HttpError::MaybeSent(format!(
-                "no answer within {timeout:?} from {server}{advice}"
-            ))
+            if timeout != self.options.timeout {
+                return HttpError::MaybeSent(problem);
+            }
+            let problem = problem.append(", which may get the request again");
+            HttpError::MaybeSent(problem.advise_parts(timeout_remedy()))
         })?
     }
 
@@ -256,12 +265,15 @@ impl Shared {
             _ if !ready.needs_body => (Held::empty(budget), true),
             Ok(Err(error)) => return Err(error),
             Err(_) => {
-                return Err(HttpError::MaybeSent(format!(
-                    "{} responded with {}, but its body did not end within {:?}",
-                    address(url),
-                    status.as_u16(),
-                    ready.timeout
-                )));
+                return Err(HttpError::MaybeSent(
+                    format!(
+                        "{} responded with {}, but its body did not end within {:?}",
+                        address(url),
+                        status.as_u16(),
+                        ready.timeout
+                    )
+                    .into(),
+                ));
             }
         };
         let credentials = match may_know {
@@ -305,9 +317,11 @@ impl Shared {
             .and_then(Route::proxy)
             .is_some()
         {
-            text.insert_str(0, "through grants.proxy: ");
+            text = text.after("through grants.proxy: ");
         }
-        let text = self.keyring.current().mask(url).text(text);
+        let credentials = self.keyring.current();
+        let mask = credentials.mask(url);
+        let text = text.map_text(|text| mask.text(text.into()));
         match not_sent {
             true => HttpError::NotSent(text),
             false => HttpError::MaybeSent(text),
@@ -334,7 +348,7 @@ fn address(url: &Url) -> String {
 }
 
 /// Describes an error with the server's address, its causes and advice.
-pub(super) fn describe(error: reqwest::Error) -> String {
+pub(super) fn describe(error: reqwest::Error) -> Message {
     let server = error.url().map(address);
     let error = error.without_url();
     let mut text = match server {
@@ -343,14 +357,16 @@ pub(super) fn describe(error: reqwest::Error) -> String {
         None => error.to_string(),
     };
     text.extend(error.source().map(|cause| format!(": {}", causes(cause))));
+    let message = Message::new(&text);
     if let Some(advice) = super::tls::advice(&text) {
-        text += &format!("; {advice}");
+        message.advise(advice)
     } else if text.contains("tcp connect error") {
-        text += "; check the URL and that the server is up";
+        message.advise("check the URL and that the server is up")
     } else if text.contains("proxy authorization required") {
-        text += &format!("; {}", gateway::PROXY_LOGIN_ADVICE);
+        message.advise(gateway::PROXY_LOGIN_ADVICE)
+    } else {
+        message
     }
-    text
 }
 
 /// All `content-encoding` headers, joined with commas.

@@ -40,9 +40,13 @@ impl PendingRequest {
             }
             FaultAction::Status(status) => self.answer(status, interposer.response_body(number)),
         };
+        let failure;
         let ending = match &answer {
             Ok(response) => CallOutcome::Status(response.status),
-            Err(HttpError::NotSent(text) | HttpError::MaybeSent(text)) => CallOutcome::Failed(text),
+            Err(HttpError::NotSent(text) | HttpError::MaybeSent(text)) => {
+                failure = text.to_string();
+                CallOutcome::Failed(&failure)
+            }
             Err(_) => CallOutcome::Refused,
         };
         interposer.after(number, ending).await;

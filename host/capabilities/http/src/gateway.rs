@@ -3,6 +3,7 @@
 
 use http::header::{CONTENT_LENGTH, RETRY_AFTER};
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
+use mz_sink_message::Message;
 
 pub(super) const PROXY_LOGIN_ADVICE: &str = "check username and password_secret in [grants.proxy]";
 
@@ -35,7 +36,7 @@ pub(super) fn declare_empty_body(request: &mut reqwest::Request) {
 }
 
 /// Fails if a proxy did not forward the request. For `https`, the tunnel fails in these cases.
-pub(super) fn check_forwarded(response: &reqwest::Response) -> Result<(), String> {
+pub(super) fn check_forwarded(response: &reqwest::Response) -> Result<(), Message> {
     let status = response.status();
     let advice = match status {
         StatusCode::PROXY_AUTHENTICATION_REQUIRED => PROXY_LOGIN_ADVICE,
@@ -46,7 +47,7 @@ pub(super) fn check_forwarded(response: &reqwest::Response) -> Result<(), String
         }
         _ => return Ok(()),
     };
-    Err(format!("a proxy responded with {status}; {advice}"))
+    Err(Message::new(format!("a proxy responded with {status}")).advise(advice))
 }
 
 /// Recognises Squid's header and that of RFC 9209.

@@ -7,6 +7,7 @@ use std::error::Error;
 use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
+use mz_sink_message::Message;
 use tokio::io::AsyncReadExt as _;
 use tower::BoxError;
 use tower::util::AndThenLayer;
@@ -36,10 +37,10 @@ struct Established;
 
 impl HttpClient {
     /// Resolves the server of `url`, connects and completes TLS. The error is for the operator.
-    pub async fn handshake(&self, url: &Url) -> Result<Handshake, String> {
+    pub async fn handshake(&self, url: &Url) -> Result<Handshake, Message> {
         let explain = |error: HttpError| match error {
             HttpError::Denied(denial) => denial.text,
-            error => format!("{}; check the URL", error.guest_message()),
+            error => error.guest_message().advise("check the URL"),
         };
         let Some(route) = self.shared.routes.get(&url.origin()) else {
             return Err(self.shared.options.policy.other_place(url).text);
@@ -53,7 +54,7 @@ impl HttpClient {
             (Err(error), proxy) if !is_established(&error) => Err(match proxy {
                 Some(proxy) => {
                     let proxy = proxy.url().origin().ascii_serialization();
-                    format!("through the proxy {proxy}: {}", describe(error))
+                    format!("through the proxy {proxy}: {}", describe(error)).into()
                 }
                 None => describe(error),
             }),

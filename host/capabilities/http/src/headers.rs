@@ -11,6 +11,7 @@ use std::borrow::Cow;
 
 use http::HeaderName;
 use http::header::RANGE;
+use mz_sink_message::Message;
 
 /// Headers that only the host may set, because servers and proxies act on them. So are those that
 /// begin with [`OF_HOST_BEGIN`] or contain one of [`OF_HOST_PARTS`]. `accept-encoding` is here
@@ -104,14 +105,15 @@ pub(super) fn is_usual(name: &HeaderName) -> bool {
 ///
 /// # Errors
 /// What is wrong with it.
-pub(super) fn configured(name: &str) -> Result<HeaderName, String> {
+pub(super) fn configured(name: &str) -> Result<HeaderName, Message> {
     let header = HeaderName::from_bytes(name.as_bytes())
         .map_err(|_| format!("{name:?} is not a valid header name"))?;
     if is_of_host(&header) {
-        return Err(format!(
-            "the header {header} controls how a request is sent, so it cannot carry other data; \
-             use a different header"
-        ));
+        return Err(Message::new(format!(
+            "the header {header} controls how a request is sent, so it cannot carry \
+                     other data"
+        ))
+        .advise("use a different header"));
     }
     Ok(header)
 }
@@ -128,15 +130,14 @@ impl Pattern {
     ///
     /// # Errors
     /// What is wrong with it.
-    pub(super) fn parse(text: &str) -> Result<Self, String> {
+    pub(super) fn parse(text: &str) -> Result<Self, Message> {
         let begin = text.strip_suffix('*');
         // Append a letter so that a prefix, even an empty one, can be validated as a name.
         let name = begin.map_or(text.to_owned(), |begin| format!("{begin}a"));
         let is_name = !name.contains('*') && HeaderName::from_bytes(name.as_bytes()).is_ok();
         match begin {
-            _ if !is_name => Err(format!(
-                "{text:?} is not a valid header name; use a name, or a prefix such as \"x-amz-*\""
-            )),
+            _ if !is_name => Err(Message::new(format!("{text:?} is not a valid header name"))
+                .advise("use a name, or a prefix such as \"x-amz-*\"")),
             None => configured(text).map(Self::One),
             Some(begin) => Ok(Self::Begin(begin.to_ascii_lowercase())),
         }
@@ -212,7 +213,7 @@ mod tests {
             ("Host", "the header host controls"),
         ] {
             let error = Pattern::parse(pattern).unwrap_err();
-            assert!(error.contains(says), "{error}");
+            assert!(error.to_string().contains(says), "{error}");
         }
     }
 }

@@ -58,7 +58,7 @@ impl HttpHost<'_> {
 
     /// Converts an error for the guest. Details of a denial go only to the operator.
     fn guest_error(&mut self, error: HttpError) -> wire::HttpError {
-        let message = error.guest_message();
+        let message = self.host.reporter().pass_on(error.guest_message());
         match error {
             HttpError::Denied(denial) => {
                 self.host.deny(&denial.code.to_string(), denial.text);

@@ -3,6 +3,7 @@
 use super::denial::Denial;
 use std::time::Duration;
 
+use mz_sink_message::{Message, quoted_setting, text};
 use mz_sink_sandbox::Exceeded;
 use mz_sink_sandbox::budget::Held;
 
@@ -36,9 +37,9 @@ pub enum HttpError {
     /// Not granted.
     Denied(Denial),
     /// Certainly not processed by the server.
-    NotSent(String),
+    NotSent(Message),
     /// May have been processed.
-    MaybeSent(String),
+    MaybeSent(Message),
     /// A limit of the host.
     Limit(Exceeded),
     /// The sink is faster than the operator or the server allows.
@@ -54,24 +55,25 @@ pub enum HttpError {
         setting: String,
     },
     /// Not a request that can be sent.
-    Invalid(String),
+    Invalid(Message),
 }
 
 impl HttpError {
     /// What a guest may know about the error.
-    pub(crate) fn guest_message(&self) -> String {
+    pub(crate) fn guest_message(&self) -> Message {
         match self {
-            Self::Denied(denial) => format!("denied: {}", denial.code),
+            Self::Denied(denial) => format!("denied: {}", denial.code).into(),
             Self::NotSent(text) | Self::MaybeSent(text) | Self::Invalid(text) => text.clone(),
-            Self::Limit(exceeded) => exceeded.to_string(),
-            Self::TooFast { setting, wait } => format!(
-                "the rate limit `{setting}` is exhausted; try again in {:.1}s",
-                wait.as_secs_f64()
-            ),
-            Self::NeverFits { setting } => format!(
-                "the body is larger than `{setting}` allows within `limits.http_timeout`; make it \
-                 smaller, or ask the operator to raise one of them"
-            ),
+            Self::Limit(exceeded) => exceeded.message(),
+            Self::TooFast { setting, wait } => {
+                Message::new(format!("the rate limit `{setting}` is exhausted"))
+                    .advise(format!("try again in {:.1}s", wait.as_secs_f64()))
+            }
+            Self::NeverFits { setting } => Message::with(
+                "the body is larger than `{}` allows within {}",
+                [text(setting), quoted_setting("limits.http_timeout")],
+            )
+            .advise("make it smaller, or ask the operator to raise one of them"),
         }
     }
 }

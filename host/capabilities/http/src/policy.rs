@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 
 use http::{HeaderName, Method};
+use mz_sink_message::Message;
 use mz_sink_message::redact::without_tokens;
 use url::{Origin, Url};
 
@@ -62,7 +63,7 @@ struct Grant {
 impl Grant {
     fn parse(number: usize, grant: &HttpGrant, nat64: &[String]) -> Result<Self, PolicyError> {
         let field = &format!("grants.http[{number}]");
-        let wrong = |of: &str, reason: String| PolicyError::Setting {
+        let wrong = |of: &str, reason: Message| PolicyError::Setting {
             field: format!("{field}.{of}"),
             reason,
         };
@@ -71,7 +72,7 @@ impl Grant {
         let is_known = |method: &String| METHODS.contains(&method.as_str());
         if methods.is_empty() || !methods.iter().all(is_known) {
             let reason = format!("must contain one or more of {}", METHODS.join(", "));
-            return Err(wrong("methods", reason));
+            return Err(wrong("methods", reason.into()));
         }
         let headers = grant.headers.iter().map(|text| Pattern::parse(text));
         Ok(Self {
@@ -158,7 +159,7 @@ impl HttpPolicy {
             ),
         };
         let advice = addition("http", &origin, "grants", !granted.is_empty());
-        let text = format!("{what}; {advice}");
+        let text = Message::new(what).advise_parts(advice);
         Denial::new(Denied::Place, text)
     }
 
@@ -273,7 +274,10 @@ mod tests {
         let grants = [grant(url, &[], &[]), grant(url, &[], &["x-a"])];
         let headers = ["x-c", "accept", "x-a", "x-b", "x-c"];
         assert_eq!(
-            denial(&grants, "GET", url, &headers).unwrap().text,
+            denial(&grants, "GET", url, &headers)
+                .unwrap()
+                .text
+                .to_string(),
             "the headers x-b, x-c are not granted to this sink; to allow it, change its entry to \
                  `http = [{ url = \"https://a.example\", headers = \
              [\"x-a\", \"x-b\", \"x-c\"] }]` in [grants]"
@@ -346,7 +350,13 @@ mod tests {
                  [\"x-one\", \"x-two\"] }]` in [grants], with its path in place of HIDDEN",
             ),
         ] {
-            assert_eq!(denial(&grants, method, url, headers).unwrap().text, line);
+            assert_eq!(
+                denial(&grants, method, url, headers)
+                    .unwrap()
+                    .text
+                    .to_string(),
+                line
+            );
         }
     }
 

@@ -1,6 +1,7 @@
 //! The operator's egress proxy.
 
 use mz_sink_config::{Config, ConfigError};
+use mz_sink_message::Message;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use url::{Host, Url};
 
@@ -31,11 +32,10 @@ impl EgressProxy {
         login: Option<(&str, &str)>,
         bypass: &[String],
     ) -> Result<Self, PolicyError> {
-        let invalid_url = || {
-            PolicyError::Setting {
+        let invalid_url = || PolicyError::Setting {
             field: "grants.proxy.url".into(),
-            reason: "must have the form \"http://host:port\"; for authentication, set username and password_secret".into(),
-        }
+            reason: Message::new("must have the form \"http://host:port\"")
+                .advise("for authentication, set username and password_secret"),
         };
         let mut url = mz_sink_config::parse_url(url).map_err(|_| invalid_url())?;
         if url.scheme() != "http" || url.as_str() != url.origin().ascii_serialization() + "/" {
@@ -52,9 +52,8 @@ impl EgressProxy {
             let host = Host::parse(entry.trim_start_matches(['*', '.']));
             host.map_err(|_| PolicyError::Setting {
                 field: "grants.proxy.bypass".into(),
-                reason: format!(
-                    "{entry:?} is not a host; write it without a scheme, port or range"
-                ),
+                reason: Message::new(format!("{entry:?} is not a host"))
+                    .advise("write it without a scheme, port or range"),
             })
         });
         Ok(Self {
@@ -97,5 +96,5 @@ pub fn proxy(config: &Config) -> Result<Option<EgressProxy>, ConfigError> {
     let login = proxy.username.as_deref().zip(password.as_deref());
     EgressProxy::new(&proxy.url, login, &proxy.bypass)
         .map(Some)
-        .map_err(|error| config.refused(error))
+        .map_err(|error| config.refused(error.message()))
 }

@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use mz_sink_config::RequestQuota;
+use mz_sink_message::Message;
 use mz_sink_sandbox::budget::{Budget, Held};
 use mz_sink_sandbox::interpose::Interposed;
 use mz_sink_sandbox::{Hazard, Reporter, RequestOutcome};
@@ -14,7 +15,7 @@ use tokio::sync::SemaphorePermit;
 use tracing::Span;
 use url::Origin;
 
-use super::exchange::{Shared, TIMEOUT_ADVICE};
+use super::exchange::{Shared, timeout_remedy};
 use super::pause::{OriginQueue, Ticket};
 use super::quota::Quotas;
 use super::rate::{RateLimiters, Waiter};
@@ -94,9 +95,9 @@ impl PendingRequest {
             }
             // A sink may retry for minutes before it reports the failure.
             if let (Some(reporter), Err(HttpError::MaybeSent(text))) = (&self.reporter, &result)
-                && text.ends_with(TIMEOUT_ADVICE)
+                && text.remedy() == timeout_remedy()
             {
-                reporter.warn(Hazard::RequestTimedOut, text);
+                reporter.warn(Hazard::RequestTimedOut, &text.to_string());
             }
             let response = result.as_ref().ok();
             if let Some(response) = response {
@@ -125,8 +126,11 @@ impl PendingRequest {
             && matches!(status, 400 | 401 | 403)
             && placeholder::is_in(start)
         {
-            reporter.warn(Hazard::PlaceholderSent, Hazard::PLACEHOLDER_IN_BODY);
-            reporter.explain(Hazard::PLACEHOLDER_IN_BODY.into());
+            reporter.warn(
+                Hazard::PlaceholderSent,
+                &Hazard::placeholder_in_body().to_string(),
+            );
+            reporter.explain(Hazard::placeholder_in_body());
         }
     }
 
@@ -150,7 +154,7 @@ impl PendingRequest {
             self.limiters.send(bytes, timeout, waiter).await?;
             // The semaphore is never closed.
             let slot = shared.slots.acquire().await;
-            let slot = slot.map_err(|error| HttpError::NotSent(error.to_string()))?;
+            let slot = slot.map_err(|error| HttpError::NotSent(Message::new(error)))?;
             if !ticket.as_ref().is_some_and(Ticket::is_revoked) {
                 // This comes last, so that the request is counted at the time when it is sent.
                 self.queue.quotas.take(waiter).await?;

@@ -5,6 +5,7 @@
 //! both checked against the grants and sent.
 
 use mz_sink_config::parse_url;
+use mz_sink_message::Message;
 use percent_encoding::percent_decode_str;
 use url::{Position, Url};
 
@@ -15,42 +16,53 @@ const ROUNDS: usize = 4;
 ///
 /// # Errors
 /// What is wrong with it. The text has nothing of the path, which may have values of rows.
-pub(super) fn read(text: &str) -> Result<Url, String> {
-    let wrong = |reason: &str| Err(reason.to_owned());
+pub(super) fn read(text: &str) -> Result<Url, Message> {
+    let wrong = |reason: Message| Err(reason);
     let is_http = |scheme: &str| {
         ["http", "https"]
             .iter()
             .any(|s| scheme.eq_ignore_ascii_case(s))
     };
     let Some((_, rest)) = text.split_once("://").filter(|(scheme, _)| is_http(scheme)) else {
-        return wrong("does not begin with http:// or https://");
+        return wrong("does not begin with http:// or https://".into());
     };
     let (host, rest) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));
     if host.contains('@') {
-        return wrong("contains user credentials; use a header with a secret");
+        return wrong(
+            Message::new("contains user credentials").advise("use a header with a secret"),
+        );
     }
     let path = rest.split('?').next().unwrap_or_default();
     if rest.contains(char::is_control) || path.contains('\\') {
-        return wrong("has a control character or a backslash; percent-encode it");
+        return wrong(
+            Message::new("has a control character or a backslash").advise("percent-encode it"),
+        );
     }
     if rest.contains('#') {
-        return wrong("has a fragment, which is never sent to the server; encode # as %23");
+        return wrong(
+            Message::new("has a fragment, which is never sent to the server")
+                .advise("encode # as %23"),
+        );
     }
-    let url = parse_url(text).map_err(|error| error.to_string())?;
+    let url = parse_url(text).map_err(|error| error.message())?;
     let read_host = url.host_str().unwrap_or_default();
     let port = url.port_or_known_default().unwrap_or_default();
     let is_same = |other: &str| host.eq_ignore_ascii_case(other);
     let is_normalized = is_same(&url[Position::BeforeHost..Position::AfterPort]);
     if !is_normalized && !is_same(read_host) && !is_same(&format!("{read_host}:{port}")) {
-        return Err(format!(
-            "has an ambiguous host, which not every parser reads as {read_host}; use that form"
-        ));
+        return Err(Message::new(format!(
+            "has an ambiguous host, which not every parser reads as {read_host}"
+        ))
+        .advise("use that form"));
     }
     // The first slash can be left out.
     let rest = rest.strip_prefix('/').unwrap_or(rest);
     let sent = &url[Position::BeforePath..][1..];
     if rest != sent && !percent_decode_str(rest).eq(percent_decode_str(sent)) {
-        return wrong("has a dot segment in its path, or a trailing space; use the normalized URL");
+        return wrong(
+            Message::new("has a dot segment in its path, or a trailing space")
+                .advise("use the normalized URL"),
+        );
     }
     Ok(url)
 }
@@ -149,7 +161,7 @@ mod tests {
             ("http://a.example/?q=a ", "a trailing space"),
         ] {
             let reason = read(text).unwrap_err();
-            assert!(reason.contains(says), "{text:?}: {reason}");
+            assert!(reason.to_string().contains(says), "{text:?}: {reason}");
         }
     }
 

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use mz_sink_message::Message;
 use reqwest::Method;
 use reqwest::header::{AUTHORIZATION, HeaderMap, HeaderName, HeaderValue};
 use url::{Origin, Position, Url};
@@ -124,11 +125,13 @@ pub(super) fn prepare(
     credentials: Arc<Credentials>,
     budget: &Budget,
 ) -> Result<PreparedRequest, HttpError> {
-    let invalid = |message: String| HttpError::Invalid(message);
+    let invalid = |message: Message| HttpError::Invalid(message);
     let method = Method::from_bytes(request.method.as_bytes())
         .ok()
         .filter(|method| METHODS.contains(&method.as_str()))
-        .ok_or_else(|| invalid(format!("the method must be one of {}", METHODS.join(", "))))?;
+        .ok_or_else(|| {
+            invalid(format!("the method must be one of {}", METHODS.join(", ")).into())
+        })?;
     let mut head = Head {
         bytes: 0,
         allowed: options.header_bytes,
@@ -136,11 +139,11 @@ pub(super) fn prepare(
     };
     // The length is checked first, because parsing a long URL takes time and memory.
     head.add(request.url.len())?;
-    let url = reading::read(&request.url).map_err(|e| invalid(format!("the URL {e}")))?;
+    let url = reading::read(&request.url).map_err(|e| invalid(format!("the URL {e}").into()))?;
     let mut granted = options.policy.granted(&url, &method)?;
     // `http::Uri` rejects some URLs that `Url` accepts.
     http::Uri::try_from(url.as_str())
-        .map_err(|e| invalid(format!("the URL cannot be sent: {e}")))?;
+        .map_err(|e| invalid(format!("the URL cannot be sent: {e}").into()))?;
     let wanted = request.body.len() as u64;
     let allowed = options.request_bytes as u64;
     let usage = budget.usage();
@@ -193,7 +196,7 @@ fn log_in(
     headers: &mut HeaderMap,
     url: &Url,
     credentials: &Credentials,
-) -> Result<Option<Login>, String> {
+) -> Result<Option<Login>, Message> {
     // A sensitive value is a secret that the host has inserted, and not the guest's text.
     let header = headers
         .get(AUTHORIZATION)
@@ -216,9 +219,9 @@ fn fill<'a>(
     granted: &mut Granted<'_>,
     head: &mut Head<'_>,
 ) -> Result<Filled<'a>, HttpError> {
-    let invalid = |message: String| Err(HttpError::Invalid(message));
+    let invalid = |message: Message| Err(HttpError::Invalid(message));
     if headers.len() > MOST_HEADERS {
-        return invalid(format!("there are more than {MOST_HEADERS} headers"));
+        return invalid(format!("there are more than {MOST_HEADERS} headers").into());
     }
     let mut map = HeaderMap::with_capacity(headers.len());
     let mut secrets = Vec::new();
@@ -229,13 +232,15 @@ fn fill<'a>(
         let name = HeaderName::from_bytes(name.as_bytes())
             .map_err(|_| HttpError::Invalid("a header name is not valid".into()))?;
         if headers::is_of_host(&name) {
-            return invalid(format!("the header {name} is set by the host"));
+            return invalid(format!("the header {name} is set by the host").into());
         }
         match credentials.asked(&name, text, url)? {
             None => {
                 plain.push(name.clone());
                 let value = HeaderValue::from_str(text).map_err(|_| {
-                    HttpError::Invalid(format!("the value of the header {name} is not valid"))
+                    HttpError::Invalid(
+                        format!("the value of the header {name} is not valid").into(),
+                    )
                 })?;
                 map.append(name, value);
             }
@@ -254,9 +259,9 @@ fn fill<'a>(
     granted.headers(&plain)?;
     let is_repeated = |name: &&HeaderName| map.get_all(*name).iter().count() > 1;
     if let Some(name) = secrets.iter().map(|(name, _)| name).find(is_repeated) {
-        return invalid(format!(
-            "the header {name} contains a secret, so it must appear only once"
-        ));
+        return invalid(
+            format!("the header {name} contains a secret, so it must appear only once").into(),
+        );
     }
     for rule in &signing {
         rule.check(&map)?;

@@ -17,6 +17,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use mz_sink_message::Message;
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 use reqwest::redirect;
 use rustls::RootCertStore;
@@ -117,7 +118,7 @@ impl Route {
         let client = self
             .builder(Arc::clone(&addresses), Arc::clone(&roots))?
             .build();
-        let client = client.map_err(|error| HttpError::NotSent(error.to_string()))?;
+        let client = client.map_err(|error| HttpError::NotSent(Message::new(error)))?;
         *way = Some(Way {
             addresses,
             roots,
@@ -157,10 +158,11 @@ impl Route {
         };
         let found = tokio::time::timeout(LOOK_UP, self.resolver.look_up(name)).await;
         let found = found.map_err(|_| {
-            HttpError::NotSent(format!("{name} was not resolved within {LOOK_UP:?}"))
+            HttpError::NotSent(format!("{name} was not resolved within {LOOK_UP:?}").into())
         })?;
-        let mut found = found
-            .map_err(|error| HttpError::NotSent(format!("{name} cannot be resolved: {error}")))?;
+        let mut found = found.map_err(|error| {
+            HttpError::NotSent(format!("{name} cannot be resolved: {error}").into())
+        })?;
         let own = own_addresses();
         let mut refused = None;
         found.addresses.retain(|address| {
@@ -178,7 +180,7 @@ impl Route {
         }
         match (found.addresses.is_empty(), refused) {
             (false, _) => Ok(found),
-            (true, None) => Err(HttpError::NotSent(format!("{name} has no address"))),
+            (true, None) => Err(HttpError::NotSent(format!("{name} has no address").into())),
             (true, Some((address, purpose))) => {
                 let address = address.to_string();
                 Err(HttpError::Denied(Denial::of_grant(
@@ -197,7 +199,7 @@ impl Route {
         addresses: Arc<[SocketAddr]>,
         roots: Arc<RootCertStore>,
     ) -> Result<reqwest::ClientBuilder, HttpError> {
-        let mut tls = tls(roots).map_err(|error| HttpError::NotSent(error.to_string()))?;
+        let mut tls = tls(roots).map_err(|error| HttpError::NotSent(Message::new(error)))?;
         if let Some(own) = &self.tls {
             own.apply(&mut tls);
         }
@@ -206,7 +208,7 @@ impl Route {
             Some(proxy) => {
                 let proxy = reqwest::Proxy::all(proxy.url().clone());
                 builder.proxy(
-                    proxy.map_err(|error| HttpError::NotSent(error.without_url().to_string()))?,
+                    proxy.map_err(|error| HttpError::NotSent(Message::new(error.without_url())))?,
                 )
             }
             None => builder.dns_resolver(Checked(addresses)),
@@ -341,7 +343,7 @@ mod tests {
         names.set("a.test", &["169.254.169.254"]);
         match send(&client, &url).await {
             Err(HttpError::Denied(denial)) => assert_eq!(
-                denial.text,
+                denial.text.to_string(),
                 format!(
                     "a.test resolves to 169.254.169.254, which is not public (link-local, RFC 3927); to \
                      allow it, change its entry to \

@@ -11,6 +11,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use http::header::AUTHORIZATION;
 use http::{HeaderName, HeaderValue};
+use mz_sink_message::{Message, assign_all_in, fill, setting, text};
 use url::Url;
 
 use super::config_error::{MIN_SECRET, PolicyError};
@@ -71,7 +72,7 @@ impl Secret {
     /// [`PolicyError`] naming the setting, or a value that is too short to be masked.
     pub fn new(name: String, value: String, binding: &Binding) -> Result<Self, PolicyError> {
         let field = |of: &str| format!("secrets.{name}.{of}");
-        let wrong = |of: &str, reason: String| PolicyError::Setting {
+        let wrong = |of: &str, reason: Message| PolicyError::Setting {
             field: field(of),
             reason,
         };
@@ -81,10 +82,11 @@ impl Secret {
         // Beyond ASCII, there are too many ways to write a character.
         let not_ascii = |of: &str| PolicyError::Setting {
             field: format!("secrets.{name}"),
-            reason: format!(
-                "{of} contains a non-ASCII character, which the host cannot reliably mask in \
-                 responses; use an ASCII secret"
-            ),
+            reason: Message::new(format!(
+                "{of} contains a non-ASCII character, which the host cannot reliably \
+                         mask in responses"
+            ))
+            .advise("use an ASCII secret"),
         };
         if !value.is_ascii() {
             return Err(not_ascii("the value"));
@@ -105,10 +107,11 @@ impl Secret {
         let mut sent =
             HeaderValue::from_bytes(&filled(&value)).map_err(|_| PolicyError::Setting {
                 field: format!("secrets.{name}"),
-                reason: "the value or the template contains a character that is not allowed in a \
-                         header, such as a line break; remove it, and any blank lines in the \
-                         secret's file"
-                    .into(),
+                reason: Message::new(
+                    "the value or the template contains a character that is not allowed in a \
+                         header, such as a line break",
+                )
+                .advise("remove it, and any blank lines in the secret's file"),
             })?;
         sent.set_sensitive(true);
         let login = written.strip_prefix("Basic ").and_then(|_| {
@@ -146,22 +149,25 @@ pub(super) struct Secrets(pub(super) Vec<Secret>);
 
 impl Secrets {
     /// The secret `name`, if it may be sent to `url`. The error is for the operator.
-    fn granted(&self, name: &str, url: &Url) -> Result<&Secret, String> {
+    fn granted(&self, name: &str, url: &Url) -> Result<&Secret, Message> {
         let shown = placeholder::shown(name);
         let table = placeholder::toml_key(name);
         let origin = url.origin().ascii_serialization();
         let Some(secret) = self.0.iter().find(|secret| secret.name == name) else {
-            return Err(format!(
-                "the secret {shown:?} is not granted to this sink; to grant it, set \
-                 `env = \"...\"` and `hosts = [\"{origin}\"]` in [secrets.{table}]"
-            ));
+            let hosts = format!("[\"{origin}\"]");
+            let settings = [("env", "\"...\""), ("hosts", &hosts)];
+            let mut remedy = vec![text("to grant it, set ")];
+            remedy.extend(assign_all_in(&format!("secrets.{table}"), &settings));
+            let problem = format!("the secret {shown:?} is not granted to this sink");
+            return Err(Message::new(problem).advise_parts(remedy));
         };
         if !secret.hosts.cover(url) {
             let has_paths = secret.hosts.reach(&url.origin());
             let advice = addition("hosts", &origin, &format!("secrets.{table}"), has_paths);
-            return Err(format!(
-                "the secret {shown:?} may not be sent to {origin}; {advice}"
-            ));
+            return Err(
+                Message::new(format!("the secret {shown:?} may not be sent to {origin}"))
+                    .advise_parts(advice),
+            );
         }
         Ok(secret)
     }
@@ -183,14 +189,19 @@ impl Secrets {
         if (header, text) != (&secret.header, secret.written.as_str()) && !is_default_form() {
             let shown = placeholder::shown(name);
             let table = placeholder::toml_key(name);
-            return Err(denied(format!(
-                "the secret {shown:?} may only be sent as `{}: {}`; if the server expects the \
-                 form that the sink used, set `header = \"{header}\"` and `template = \"{}\"` in \
-                 [secrets.{table}]",
-                secret.header,
-                secret.written,
-                template_of(text, name),
-            )));
+            let problem = format!(
+                "the secret {shown:?} may only be sent as `{}: {}`",
+                secret.header, secret.written
+            );
+            let header = format!("\"{header}\"");
+            let template = format!("\"{}\"", template_of(text, name));
+            let settings = [("header", header.as_str()), ("template", &template)];
+            let mut remedy = fill(
+                "if the server expects the form that the sink used, set ",
+                [],
+            );
+            remedy.extend(assign_all_in(&format!("secrets.{table}"), &settings));
+            return Err(denied(Message::new(problem).advise_parts(remedy)));
         }
         Ok(secret)
     }
@@ -199,13 +210,16 @@ impl Secrets {
     ///
     /// # Errors
     /// Returns the reason for the operator if it may not go there.
-    pub(super) fn basic(&self, name: &str, is_user: bool, url: &Url) -> Result<&str, String> {
+    pub(super) fn basic(&self, name: &str, is_user: bool, url: &Url) -> Result<&str, Message> {
         let secret = self.granted(name, url)?;
         if secret.header != AUTHORIZATION || template_of(&secret.written, name) != "Bearer {}" {
-            return Err(format!(
-                "the secret {name:?} may only be sent as `{}: {}`; to allow this form, remove \
-                 `header` and `template` from [secrets.{name}]",
+            return Err(Message::new(format!(
+                "the secret {name:?} may only be sent as `{}: {}`",
                 secret.header, secret.written
+            ))
+            .advise_with(
+                "to allow this form, remove `header` and `template` from [{}]",
+                [setting(&format!("secrets.{name}"))],
             ));
         }
         // The server would split the value at the colon, and the parts would not be masked in
@@ -214,7 +228,8 @@ impl Secrets {
             return Err(format!(
                 "the secret {name:?} contains a colon, so it cannot be a user name; store the user \
                  name and the password as two secrets"
-            ));
+            )
+            .into());
         }
         Ok(&secret.value)
     }
@@ -260,7 +275,7 @@ mod tests {
                 assert!(sent.is_sensitive());
                 Ok(String::from_utf8(sent.as_bytes().to_vec()).unwrap())
             }
-            Err(HttpError::Denied(denial)) => Err(denial.text),
+            Err(HttpError::Denied(denial)) => Err(denial.text.to_string()),
             Err(other) => panic!("{other:?}"),
         }
     }

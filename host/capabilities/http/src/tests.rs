@@ -203,7 +203,9 @@ async fn what_would_change_the_framing_or_the_place_is_refused() {
     let error = refused(&|r| r.headers = vec![("x".into(), "a\r\nb: c".into())]);
     assert!(matches!(error, Some(HttpError::Invalid(_))));
     let error = refused(&|r| r.url = url.replace("http://", "http://user:canary@"));
-    assert!(matches!(error, Some(HttpError::Invalid(ref text)) if !text.contains("canary")));
+    assert!(
+        matches!(error, Some(HttpError::Invalid(ref text)) if !text.to_string().contains("canary"))
+    );
     let error = refused(&|r| r.method = "CONNECT".into());
     assert!(matches!(error, Some(HttpError::Invalid(_))));
     let error = refused(&|r| r.url = "http://127.0.0.1:1/".into());
@@ -352,7 +354,9 @@ async fn a_request_of_any_shape_is_sent_or_refused() {
             .map(|n| (format!("x{n}"), String::new()))
             .collect();
         match checked(1 << 20, |r| r.headers = headers.clone()) {
-            Err(HttpError::Invalid(text)) => assert!(text.contains("10000 headers"), "{text}"),
+            Err(HttpError::Invalid(text)) => {
+                assert!(text.to_string().contains("10000 headers"), "{text}")
+            }
             other => panic!("{other:?}"),
         }
     }
@@ -364,7 +368,9 @@ async fn a_request_of_any_shape_is_sent_or_refused() {
     // A URI has at most 65,534 bytes.
     for length in [65_534, 65_535, 100_000] {
         match checked(1 << 20, |r| r.url.extend(["/", &"a".repeat(length)])) {
-            Err(HttpError::Invalid(text)) => assert!(text.contains("the URL"), "{text}"),
+            Err(HttpError::Invalid(text)) => {
+                assert!(text.to_string().contains("the URL"), "{text}")
+            }
             other => panic!("{other:?}"),
         }
     }
@@ -389,7 +395,9 @@ async fn a_header_with_a_secret_is_there_once() {
     };
     for other in ["Bearer {{secret:key}}", "Bearer of my own"] {
         let refused = twice(other).unwrap_err();
-        assert!(matches!(refused, HttpError::Invalid(text) if text.contains("appear only once")));
+        assert!(
+            matches!(refused, HttpError::Invalid(text) if text.to_string().contains("appear only once"))
+        );
     }
 }
 

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use mz_sink_connect::tls::{CaFile, ClientCertificate};
+use mz_sink_message::Message;
 use rustls::ClientConfig;
 use rustls::client::Resumption;
 use rustls::client::danger::ServerCertVerifier;
@@ -44,15 +45,15 @@ impl TlsSettings {
         if files == TlsFiles::default() {
             return Ok(());
         }
-        let invalid = |setting: &str, reason: &dyn ToString| PolicyError::Setting {
+        let invalid = |setting: &str, reason: Message| PolicyError::Setting {
             field: format!("{field}.{setting}"),
-            reason: reason.to_string(),
+            reason,
         };
         let origin = UrlPrefix::parse(field, url)?.origin;
         if !matches!(&origin, Origin::Tuple(scheme, ..) if scheme == "https") {
             return Err(invalid(
                 "url",
-                &"must begin with https:// to use certificates",
+                "must begin with https:// to use certificates".into(),
             ));
         }
         if self
@@ -62,17 +63,18 @@ impl TlsSettings {
         {
             return Err(invalid(
                 "url",
-                &"another entry uses different certificate files for this server; use the same files in both",
+                Message::new("another entry uses different certificate files for this server")
+                    .advise("use the same files in both"),
             ));
         }
         let ca = files.ca_file.as_deref().map(CaFile::open).transpose();
         let verifier = ca
-            .map_err(|error| invalid("ca_file", &error))?
+            .map_err(|error| invalid("ca_file", Message::new(error)))?
             .map(CaFile::into_verifier);
         let certificate = &files.client_cert_file;
         let key = &files.client_key_file;
         let identity = ClientCertificate::from_settings(certificate.as_deref(), key.as_deref())
-            .map_err(|error| invalid("client_cert_file", &error))?;
+            .map_err(|error| invalid("client_cert_file", Message::new(error)))?;
         self.0.insert(
             origin,
             ServerTls {

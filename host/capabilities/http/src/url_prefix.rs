@@ -11,6 +11,7 @@
 //! An entry with a path never matches a URL that some server could read as another path: see
 //! [`reading`]. There are no wildcards, and an entry has no user, query or fragment.
 
+use mz_sink_message::Message;
 use mz_sink_message::redact::without_tokens;
 use url::{Origin, Url};
 
@@ -30,7 +31,7 @@ pub(super) struct UrlPrefix {
 
 impl UrlPrefix {
     pub(super) fn parse(field: &str, text: &str) -> Result<Self, PolicyError> {
-        let bad = |reason: &str| PolicyError::Entry {
+        let bad = |reason: Message| PolicyError::Entry {
             field: field.into(),
             // A user or a query could hold something secret.
             entry: if text.contains(['@', '?']) {
@@ -38,17 +39,19 @@ impl UrlPrefix {
             } else {
                 without_tokens(text)
             },
-            reason: reason.into(),
+            reason,
         };
-        let url = reading::read(text).map_err(|reason| bad(&reason))?;
+        let url = reading::read(text).map_err(bad)?;
         if url.query().is_some() {
-            return Err(bad("has a query"));
+            return Err(bad("has a query".into()));
         }
         if text.contains('*') {
-            return Err(bad("has a wildcard"));
+            return Err(bad("has a wildcard".into()));
         }
         if !reading::stays_below(url.path()) {
-            return Err(bad("has a path that servers may interpret differently"));
+            return Err(bad(
+                "has a path that servers may interpret differently".into()
+            ));
         }
         Ok(Self {
             text: text.into(),

@@ -1,7 +1,7 @@
 //! Connects the PostgreSQL client to the sandbox.
 
 use mz_sink_config::Config;
-use mz_sink_preflight::Finding;
+use mz_sink_message::{Finding, Message, setting};
 use mz_sink_sandbox::{Capability, SetupError, StoreData};
 use wasmtime::component::Linker;
 
@@ -12,10 +12,17 @@ use crate::host::{PostgresHost, Transactions};
 impl Capability for PostgresClient {
     const NAME: &str = "postgres";
     const DESCRIPTION: &str = "use the PostgreSQL connections that you configure";
-    const NOT_GRANTED: &str = "the component requires PostgreSQL, but no connection is configured; add \
-        [postgres.NAME] with its url";
-    const NOT_IMPORTED: &str = "a PostgreSQL connection is configured, but the component does not use it; \
-        remove [postgres]";
+
+    fn not_granted() -> Message {
+        Message::new("the component requires PostgreSQL, but no connection is configured")
+            .advise_with("add [{}] with its url", [setting("postgres.NAME")])
+    }
+
+    fn not_imported() -> Message {
+        Message::new("a PostgreSQL connection is configured, but the component does not use it")
+            .advise("remove [postgres]")
+    }
+
     const HAS_SECTION: bool = false;
 
     type State = Transactions;

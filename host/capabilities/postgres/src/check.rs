@@ -1,7 +1,7 @@
 //! Checks of the PostgreSQL servers that the sink may use.
 
 use mz_sink_config::Config;
-use mz_sink_preflight::{Finding, Level};
+use mz_sink_message::{Finding, Level, Message};
 
 use crate::facts::ServerFacts;
 
@@ -9,13 +9,13 @@ use crate::facts::ServerFacts;
 pub(crate) async fn servers(config: &Config) -> Vec<Finding> {
     let client = match crate::config::client(config, config.postgres.iter()) {
         Ok(client) => client,
-        Err(error) => return vec![Finding::bad("postgres", "", Level::Error, error)],
+        Err(error) => return vec![Finding::new("postgres", "", Level::Error, error.message())],
     };
     let mut findings = Vec::new();
     for name in config.postgres.keys() {
         match client.facts(name).await {
             Ok(facts) => findings.extend(evaluate(name, &facts)),
-            Err(text) => findings.push(Finding::bad("postgres", name, Level::Error, text)),
+            Err(text) => findings.push(Finding::new("postgres", name, Level::Error, text)),
         }
     }
     findings
@@ -24,26 +24,31 @@ pub(crate) async fn servers(config: &Config) -> Vec<Finding> {
 fn evaluate(name: &str, facts: &ServerFacts) -> Vec<Finding> {
     let ServerFacts { version, role, .. } = facts;
     let mut findings = Vec::new();
-    let mut bad = |is_so: bool, level, text: &str| {
-        findings.extend(is_so.then(|| Finding::bad("postgres", name, level, text)));
+    let mut bad = |is_so: bool, level, text: Message| {
+        findings.extend(is_so.then(|| Finding::new("postgres", name, level, text)));
     };
     bad(
         facts.is_superuser,
         Level::Warning,
-        "the role is a superuser, so the sink has unrestricted access to this server; use a \
-         dedicated role",
+        Message::new("the role is a superuser, so the sink has unrestricted access to this server")
+            .advise("use a dedicated role"),
     );
     bad(
         facts.is_read_only,
         Level::Error,
-        "the session is read-only; connect to the primary instead of a standby, or turn off \
-         default_transaction_read_only",
+        Message::new("the session is read-only").advise(
+            "connect to the primary instead of a standby, or turn off \
+                 default_transaction_read_only",
+        ),
     );
     bad(
         facts.may_lose_commits,
         Level::Warning,
-        "synchronous_commit is off, so a server crash can lose recent commits, which stops the \
-         sink until it is restarted; turn synchronous_commit on for the role",
+        Message::new(
+            "synchronous_commit is off, so a server crash can lose recent commits, which \
+                 stops the sink until it is restarted",
+        )
+        .advise("turn synchronous_commit on for the role"),
     );
     if findings.is_empty() {
         let text = format!("connected to PostgreSQL {version} as the role {role}");

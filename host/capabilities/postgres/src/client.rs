@@ -8,6 +8,7 @@ use super::options::{PostgresOptions, PostgresTarget};
 use super::pool::Pool;
 use super::transaction::Transaction;
 use crate::bindings::wire::{Outcome, Statement};
+use mz_sink_message::{Message, setting};
 use mz_sink_sandbox::budget::{Budget, Held};
 
 /// The SQLSTATEs of statements that cannot run in a transaction, such as VACUUM or a procedure that commits.
@@ -96,19 +97,21 @@ impl PostgresClient {
                     PostgresError::OutcomeUnknown("the statement returned no result".into())
                 })
             }
-            Err(PostgresError::Lost(why)) => Err(PostgresError::OutcomeUnknown(format!(
-                "it is unknown whether the statement took effect: {why}"
-            ))),
+            Err(PostgresError::Lost(why)) => Err(PostgresError::OutcomeUnknown(
+                why.after("it is unknown whether the statement took effect: "),
+            )),
             Err(error) => Err(error),
         }
     }
 
     fn pool(&self, name: &str) -> Result<&Arc<Pool>, PostgresError> {
         self.pools.get(name).ok_or_else(|| {
-            PostgresError::Denied(format!(
-                "no PostgreSQL connection is named {name:?}; add \
-                 [postgres.{name}] with its url to the configuration"
-            ))
+            PostgresError::Denied(
+                Message::new(format!("no PostgreSQL connection is named {name:?}")).advise_with(
+                    "add [{}] with its url to the configuration",
+                    [setting(&format!("postgres.{name}"))],
+                ),
+            )
         })
     }
 }

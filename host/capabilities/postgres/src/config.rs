@@ -46,7 +46,7 @@ pub fn connect_source(
     // Report an invalid URL now, not at the first connection.
     connect_options(&config, &name, &connection)?;
     Ok(Arc::new(move || {
-        connect_options(&config, &name, &connection).map_err(|error| error.to_string())
+        connect_options(&config, &name, &connection).map_err(|error| error.message())
     }))
 }
 
@@ -63,5 +63,5 @@ fn connect_options(
         },
         password: format!("postgres.{name}.password_secret"),
     };
-    ConnectOptions::parse(names, &url, password).map_err(|e| config.refused(e))
+    ConnectOptions::parse(names, &url, password).map_err(|e| config.refused(e.message()))
 }

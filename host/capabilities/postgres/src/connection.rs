@@ -9,6 +9,7 @@ use futures::{FutureExt as _, SinkExt as _, TryStreamExt as _};
 use mz_sink_connect::{
     ConnectOptions, Connected, Lost, READ_ONLY, SessionInfo, connect, not_connected,
 };
+use mz_sink_message::{Message, setting};
 use tokio::runtime::Handle;
 use tokio_postgres::{Client, CopyInSink, Error, SimpleQueryMessage};
 
@@ -64,7 +65,7 @@ impl Connection {
             .unwrap_or_else(|_| Err(not_connected("the connection was abandoned".into())))
             .map_err(|error| match error.code.clone() {
                 // The database does not accept connections at present, as during maintenance.
-                Some(code) if code == "55000" => PostgresError::Lost(error.to_string()),
+                Some(code) if code == "55000" => PostgresError::Lost(error.to_message("")),
                 Some(code) => PostgresError::Refused(
                     Box::new(Refusal {
                         code,
@@ -75,7 +76,7 @@ impl Connection {
                     }),
                     None,
                 ),
-                None => PostgresError::Lost(error.to_string()),
+                None => PostgresError::Lost(error.to_message("")),
             })?;
         tracing::debug!(connection = name, "connected to PostgreSQL");
         let session = tokio::time::timeout(patience, SessionInfo::read(&connected.client)).await;
@@ -215,10 +216,13 @@ impl Connection {
         let Some(answer) = answer else {
             let name = &self.name;
             let patience = self.patience;
-            return Err(PostgresError::Lost(format!(
-                "the server did not respond within {patience:?}; check pg_stat_activity, or \
-                 raise postgres.{name}.statement_timeout"
-            )));
+            return Err(PostgresError::Lost(
+                Message::new(format!("the server did not respond within {patience:?}"))
+                    .advise_with(
+                        "check pg_stat_activity, or raise {}",
+                        [setting(&format!("postgres.{name}.statement_timeout"))],
+                    ),
+            ));
         };
         self.is_busy = false;
         self.succeeded_at = answer.is_ok().then(Instant::now);
@@ -238,8 +242,8 @@ impl Connection {
                     });
                 }
                 PostgresError::Lost(match lost {
-                    Some(lost) => lost.explain(&error).to_string(),
-                    None => error.to_string(),
+                    Some(lost) => lost.explain(&error).to_message(""),
+                    None => Message::new(error),
                 })
             })
         })

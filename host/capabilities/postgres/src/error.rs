@@ -1,5 +1,6 @@
 //! Why a statement has no outcome.
 
+use mz_sink_message::Message;
 use tokio_postgres::error::{DbError, Severity};
 
 use super::value::Unreadable;
@@ -14,17 +15,17 @@ const RAISE: &str = "exec_stmt_raise";
 #[derive(Debug)]
 pub(crate) enum PostgresError {
     /// There is no connection of this name.
-    Denied(String),
+    Denied(Message),
     /// The server refused a statement. Only the sink's last failure gets the whole message.
     Refused(Box<Refusal>, Option<Box<TargetResponse>>),
     /// There is no connection, or it broke before anything could be committed.
-    Lost(String),
+    Lost(Message),
     /// The transaction or statement may have been committed.
-    OutcomeUnknown(String),
+    OutcomeUnknown(Message),
     /// A limit of the host.
     Limit(Exceeded),
     /// The guest misused the interface, such as a transaction that has ended.
-    Invalid(String),
+    Invalid(Message),
 }
 
 impl From<Exceeded> for PostgresError {
@@ -59,7 +60,7 @@ pub(super) fn response(connection: &str, error: &tokio_postgres::Error) -> Optio
 pub(super) fn invalid(error: &tokio_postgres::Error) -> Option<PostgresError> {
     let cause = std::error::Error::source(error)?;
     let unreadable = cause.downcast_ref::<Unreadable>()?;
-    Some(PostgresError::Invalid(unreadable.to_string()))
+    Some(PostgresError::Invalid(Message::new(unreadable)))
 }
 
 fn refusal(error: &DbError) -> Refusal {

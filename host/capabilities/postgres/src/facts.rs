@@ -3,6 +3,7 @@
 use super::client::PostgresClient;
 use super::error::PostgresError;
 use crate::bindings::wire::{Statement, Value};
+use mz_sink_message::Message;
 use mz_sink_sandbox::budget::Budget;
 
 /// Enough for one short row.
@@ -38,7 +39,7 @@ impl PostgresClient {
     ///
     /// # Errors
     /// A text that says what is wrong and what to do.
-    pub async fn facts(&self, name: &str) -> Result<ServerFacts, String> {
+    pub async fn facts(&self, name: &str) -> Result<ServerFacts, Message> {
         let facts = Statement {
             sql: FACTS.into(),
             params: Vec::new(),
@@ -46,8 +47,8 @@ impl PostgresClient {
         let budget = Budget::new(MEMORY, Default::default());
         let outcome = self.run(name, facts, &budget).await;
         let outcome = outcome.map_err(|error| match error {
-            PostgresError::Refused(refusal, _) => refusal.message,
-            PostgresError::Limit(exceeded) => exceeded.to_string(),
+            PostgresError::Refused(refusal, _) => refusal.message.into(),
+            PostgresError::Limit(exceeded) => exceeded.message(),
             PostgresError::Denied(text)
             | PostgresError::Lost(text)
             | PostgresError::OutcomeUnknown(text)

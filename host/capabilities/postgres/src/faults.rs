@@ -2,6 +2,7 @@
 
 use super::error::PostgresError;
 use crate::bindings::wire::Refusal;
+use mz_sink_message::Message;
 use mz_sink_sandbox::interpose::{Call, CallOutcome, FaultAction, Interposed};
 
 /// The guest's error message for a lost response.
@@ -13,7 +14,7 @@ pub(crate) async fn through<T>(
     interposer: &Interposed,
     step: &'static str,
     sql: &str,
-    in_doubt: fn(String) -> PostgresError,
+    in_doubt: fn(Message) -> PostgresError,
     call: impl Future<Output = Result<T, PostgresError>>,
 ) -> Result<T, PostgresError> {
     let Some(interposer) = interposer else {

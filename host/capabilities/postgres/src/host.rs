@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 
+use mz_sink_message::Message;
 use wasmtime::component::{HasData, Resource};
 
 use crate::bindings::wire;
@@ -10,7 +11,7 @@ use crate::error::PostgresError;
 use crate::faults::through;
 use crate::transaction::Transaction;
 use mz_sink_sandbox::budget::Held;
-use mz_sink_sandbox::{HostState, Limit};
+use mz_sink_sandbox::{HostState, Limit, Reporter};
 
 /// The open transactions by handle, and for each COPY the handle of its transaction. What is left
 /// at the end of a call is rolled back.
@@ -43,7 +44,8 @@ impl Transactions {
 
     fn of_copy(&mut self, handle: u32) -> Result<&mut Transaction, PostgresError> {
         let transaction = self.copies.get(&handle).copied();
-        let over = || PostgresError::Invalid("the COPY has ended: start a new one".into());
+        let over =
+            || PostgresError::Invalid(Message::new("the COPY has ended").advise("start a new one"));
         self.of(transaction.ok_or_else(over)?)
     }
 }
@@ -116,7 +118,7 @@ impl PostgresHost<'_> {
             Err(PostgresError::Invalid(_)) => {}
             _ => responses.set_handled(),
         }
-        Ok(result.map_err(Into::into))
+        Ok(result.map_err(|error| guest_error(error, &self.host.reporter())))
     }
 
     /// Takes outcomes out of the host's memory to give them to the guest.
@@ -208,7 +210,7 @@ impl wire::HostTransaction for PostgresHost<'_> {
             }
             Err(over) => Err(over),
         };
-        Ok(rolled_back.map_err(Into::into))
+        Ok(rolled_back.map_err(|error| guest_error(error, &self.host.reporter())))
     }
 
     fn drop(&mut self, transaction: Resource<wire::Transaction>) -> wasmtime::Result<()> {
@@ -255,15 +257,14 @@ impl wire::HostCopyStream for PostgresHost<'_> {
     }
 }
 
-impl From<PostgresError> for wire::PostgresError {
-    fn from(error: PostgresError) -> Self {
-        match error {
-            PostgresError::Denied(text) => Self::Denied(text),
-            PostgresError::Refused(refusal, _) => Self::Refused(*refusal),
-            PostgresError::Lost(text) => Self::Lost(text),
-            PostgresError::OutcomeUnknown(text) => Self::OutcomeUnknown(text),
-            PostgresError::Limit(exceeded) => Self::Limit(exceeded.to_string()),
-            PostgresError::Invalid(text) => Self::Invalid(text),
-        }
+fn guest_error(error: PostgresError, reporter: &Reporter) -> wire::PostgresError {
+    use wire::PostgresError as Guest;
+    match error {
+        PostgresError::Denied(message) => Guest::Denied(reporter.pass_on(message)),
+        PostgresError::Refused(refusal, _) => Guest::Refused(*refusal),
+        PostgresError::Lost(message) => Guest::Lost(reporter.pass_on(message)),
+        PostgresError::OutcomeUnknown(message) => Guest::OutcomeUnknown(reporter.pass_on(message)),
+        PostgresError::Limit(exceeded) => Guest::Limit(reporter.pass_on(exceeded.message())),
+        PostgresError::Invalid(message) => Guest::Invalid(reporter.pass_on(message)),
     }
 }

@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use mz_sink_connect::SessionInfo;
+use mz_sink_message::Message;
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -64,7 +65,7 @@ impl Pool {
         first: impl Fn(&SessionInfo) -> String,
     ) -> Result<(Connection, OwnedSemaphorePermit), PostgresError> {
         let slot = self.slots.clone().acquire_owned().await;
-        let slot = slot.map_err(|closed| PostgresError::Lost(closed.to_string()))?;
+        let slot = slot.map_err(|closed| PostgresError::Lost(Message::new(closed)))?;
         // The server may have closed an idle connection, or it may be a standby by now.
         while let Some(mut connection) = self.take() {
             if connection.resume(&first(&connection.session)).await {
@@ -107,7 +108,7 @@ impl Pool {
             PostgresError::Refused(refusal, _)
                 if refusal.code.starts_with(AUTHORIZATION) && self.has_worked.load(Relaxed) =>
             {
-                PostgresError::Lost(refusal.message)
+                PostgresError::Lost(refusal.message.into())
             }
             error => error,
         }

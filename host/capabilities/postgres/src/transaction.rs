@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use mz_sink_message::Message;
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::connection::{Connection, CopyStream};
@@ -112,9 +113,9 @@ impl Transaction {
                 self.pool.put(open.connection);
                 Ok(())
             }
-            Err(PostgresError::Lost(why)) => Err(PostgresError::OutcomeUnknown(format!(
-                "it is unknown whether the transaction was committed: {why}"
-            ))),
+            Err(PostgresError::Lost(why)) => Err(PostgresError::OutcomeUnknown(
+                why.after("it is unknown whether the transaction was committed: "),
+            )),
             Err(refused) => Err(refused),
         }
     }
@@ -174,5 +175,5 @@ fn over() -> PostgresError {
 }
 
 fn no_copy() -> PostgresError {
-    PostgresError::Invalid("the COPY has ended: start a new one".into())
+    PostgresError::Invalid(Message::new("the COPY has ended").advise("start a new one"))
 }

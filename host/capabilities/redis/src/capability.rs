@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use mz_sink_config::Config;
-use mz_sink_preflight::Finding;
+use mz_sink_message::{Finding, Message, setting};
 use mz_sink_sandbox::{Capability, SetupError, StoreData};
 use wasmtime::component::Linker;
 
@@ -22,10 +22,18 @@ pub struct RedisClient {
 impl Capability for RedisClient {
     const NAME: &str = "redis";
     const DESCRIPTION: &str = "use the Redis connections that you configure";
-    const NOT_GRANTED: &str = "the component needs Redis, but no connection is configured; add \
-        [capabilities.redis.main] with its url";
-    const NOT_IMPORTED: &str = "a Redis connection is configured, but the component does not use it; \
-        remove [capabilities.redis]";
+
+    fn not_granted() -> Message {
+        Message::new("the component needs Redis, but no connection is configured").advise_with(
+            "add [{}] with its url",
+            [setting("capabilities.redis.main")],
+        )
+    }
+
+    fn not_imported() -> Message {
+        Message::new("a Redis connection is configured, but the component does not use it")
+            .advise_with("remove [{}]", [setting("capabilities.redis")])
+    }
 
     type State = Sessions;
 

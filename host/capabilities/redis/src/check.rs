@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use mz_sink_config::Config;
-use mz_sink_preflight::{Finding, Level};
+use mz_sink_message::{Finding, Level, Message};
 use mz_sink_sandbox::budget::Budget;
 
 use crate::cluster::CLUSTER_ACL;
@@ -20,7 +20,7 @@ const BUDGET_BYTES: usize = 64 << 20;
 pub(crate) async fn servers(config: &Config) -> Vec<Finding> {
     let endpoints = match config::endpoints(config) {
         Ok(endpoints) => endpoints,
-        Err(error) => return vec![Finding::bad(CHECK, "", Level::Error, error)],
+        Err(error) => return vec![Finding::new(CHECK, "", Level::Error, error.message())],
     };
     let mut findings = Vec::new();
     for (name, endpoint) in endpoints {
@@ -33,7 +33,7 @@ pub(crate) async fn servers(config: &Config) -> Vec<Finding> {
                 _ if session.is_sharded(&endpoint).await? => "sharded behind a proxy".into(),
                 _ => "one primary".into(),
             };
-            Ok::<_, String>((topology, replies))
+            Ok::<_, Message>((topology, replies))
         };
         match replies.await {
             Ok((topology, replies)) => {
@@ -45,14 +45,17 @@ pub(crate) async fn servers(config: &Config) -> Vec<Finding> {
             }
             Err(mut error) => {
                 if let Some(addresses) = endpoint.observed().addresses() {
-                    error = format!("{addresses}: {error}");
+                    error = error.after(format!("{addresses}: "));
                 }
-                findings.push(Finding::bad(CHECK, &name, Level::Error, error));
+                findings.push(Finding::new(CHECK, &name, Level::Error, error));
             }
         }
         if user(&endpoint).0.is_none_or(|user| user == "default") {
-            let text = "the sink connects as the default user, which usually has full access; create a dedicated user with the ACL below";
-            findings.push(Finding::bad(CHECK, &name, Level::Warning, text));
+            let text = Message::new(
+                "the sink connects as the default user, which usually has full access",
+            )
+            .advise("create a dedicated user with the ACL below");
+            findings.push(Finding::new(CHECK, &name, Level::Warning, text));
         }
     }
     findings
@@ -65,16 +68,17 @@ fn evaluate(name: &str, topology: &str, infos: &[&str]) -> Vec<Finding> {
     let Some(server) =
         valkey.or_else(|| field(first, "redis_version").map(|version| format!("Redis {version}")))
     else {
-        return vec![Finding::bad(
+        return vec![Finding::new(
             CHECK,
             name,
             Level::Warning,
-            "INFO was refused, so the eviction policy is unknown; add +info to the user's ACL",
+            Message::new("INFO was refused, so the eviction policy is unknown")
+                .advise("add +info to the user's ACL"),
         )];
     };
     let mut findings = vec![Finding::ok(CHECK, name, format!("{server}, {topology}"))];
     let eviction = eviction(infos.iter().copied());
-    findings.extend(eviction.map(|text| Finding::bad(CHECK, name, Level::Warning, text)));
+    findings.extend(eviction.map(|text| Finding::new(CHECK, name, Level::Warning, text)));
     findings
 }
 
@@ -84,20 +88,24 @@ fn field<'a>(info: &'a str, name: &str) -> Option<&'a str> {
 }
 
 /// Returns a warning if the reply to INFO of any primary shows that it evicts keys.
-fn eviction<'a>(infos: impl Iterator<Item = &'a str>) -> Option<String> {
+fn eviction<'a>(infos: impl Iterator<Item = &'a str>) -> Option<Message> {
     // The volatile policies evict only keys that expire.
     let policy = infos
         .filter(|info| field(info, "maxmemory") != Some("0"))
         .filter_map(|info| field(info, "maxmemory_policy"))
         .find(|policy| policy.starts_with("allkeys"))?;
-    Some(format!(
-        "maxmemory-policy is {policy}, so an evicted key stays missing until its row changes, and an evicted stream loses its entries; set it to noeviction, or to volatile-lru if the sink's keys do not expire"
-    ))
+    Some(
+        Message::new(format!(
+            "maxmemory-policy is {policy}, so an evicted key stays missing until its row \
+                 changes, and an evicted stream loses its entries"
+        ))
+        .advise("set it to noeviction, or to volatile-lru if the sink's keys do not expire"),
+    )
 }
 
 /// Returns a warning for each configured server that evicts keys. Servers that cannot be reached
 /// are left to the sink to report.
-pub async fn eviction_warnings(config: &Config) -> Vec<String> {
+pub async fn eviction_warnings(config: &Config) -> Vec<Message> {
     let mut warnings = Vec::new();
     for (name, endpoint) in config::endpoints(config).unwrap_or_default() {
         let budget = Budget::new(BUDGET_BYTES, Arc::default());
@@ -105,7 +113,7 @@ pub async fn eviction_warnings(config: &Config) -> Vec<String> {
             && let Ok(replies) = session.info().await
             && let Some(text) = eviction(replies.iter().filter_map(reply::text))
         {
-            warnings.push(format!("Redis {name}: {text}"));
+            warnings.push(text.after(format!("Redis {name}: ")));
         }
     }
     warnings

@@ -5,11 +5,12 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::ops::{Range, RangeInclusive};
 
 use futures::future::try_join_all;
+use mz_sink_message::Message;
 use mz_sink_sandbox::budget::{Budget, Held};
 use redis::{Cmd, Pipeline, Value, cmd};
 
-use crate::bindings::wire::RedisError;
 use crate::config::{Address, Login};
+use crate::error::RedisError;
 use crate::node::Node;
 use crate::reply;
 use crate::request::{Request, argument, first_key, is_word};
@@ -43,7 +44,7 @@ impl Cluster {
         seed: Node,
         login: Login,
         budget: &Budget,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, Message> {
         let nodes = BTreeMap::from([(address.clone(), seed)]);
         let mut cluster = Self {
             login,
@@ -70,7 +71,7 @@ impl Cluster {
         self.nodes.values().any(Node::is_closed)
     }
 
-    pub(crate) async fn node(&mut self, address: &Address) -> Result<&Node, String> {
+    pub(crate) async fn node(&mut self, address: &Address) -> Result<&Node, Message> {
         if !self.nodes.contains_key(address) {
             let node = Node::connect(address, &self.login, &self.budget).await;
             let node = node.map_err(|error| format!("a cluster node is unavailable: {error}"))?;
@@ -79,7 +80,7 @@ impl Cluster {
         Ok(&self.nodes[address])
     }
 
-    async fn refresh(&mut self, from: &Address) -> Result<(), String> {
+    async fn refresh(&mut self, from: &Address) -> Result<(), Message> {
         let reply = self
             .node(from)
             .await?
@@ -88,7 +89,8 @@ impl Cluster {
         if let Some(code) = reply::code(&reply) {
             return Err(format!(
                 "the reply to CLUSTER SLOTS was {code}; in a cluster, the user needs {CLUSTER_ACL}"
-            ));
+            )
+            .into());
         }
         let number = |value: &Value| match value {
             Value::Int(number) => u16::try_from(*number).ok(),
@@ -116,7 +118,7 @@ impl Cluster {
 
     /// The nodes that a redirect may name. A script can return a redirect too, and must not make the host
     /// log in at an address of the guest's choice. A node that imports its first slot is not in `slots` yet.
-    async fn members(&mut self, from: &Address) -> Result<Vec<Address>, String> {
+    async fn members(&mut self, from: &Address) -> Result<Vec<Address>, Message> {
         let reply = self
             .node(from)
             .await?
@@ -179,7 +181,7 @@ impl Cluster {
                 break;
             }
         }
-        let mut unavailable: fn(String) -> RedisError = RedisError::NotSent;
+        let mut unavailable: fn(Message) -> RedisError = RedisError::NotSent;
         for _ in 0..=MAX_REDIRECTS {
             for address in routes.keys() {
                 self.node(address).await.map_err(unavailable)?;
@@ -240,13 +242,14 @@ impl Cluster {
         let primaries = self.primaries();
         if layout.is_some_and(|layout| layout != current) {
             return Err(RedisError::NotSent(
-                "slots moved during a SCAN; restart the scan".into(),
+                Message::new("slots moved during a SCAN").advise("restart the scan"),
             ));
         }
         let index = index.filter(|index| *index < primaries.len());
         let index = index.ok_or_else(|| {
             RedisError::Invalid(
-                "invalid SCAN cursor; pass 0 or the cursor of the previous reply".into(),
+                Message::new("invalid SCAN cursor")
+                    .advise("pass 0 or the cursor of the previous reply"),
             )
         })?;
         let mut pipeline = Pipeline::new();

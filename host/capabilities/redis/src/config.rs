@@ -10,6 +10,7 @@ use mz_sink_config::{Config, ConfigError, deserialize_duration, deserialize_size
 use mz_sink_connect::tls::{
     CaFile, ClientCertificate, client_config, system_roots, system_verifier,
 };
+use mz_sink_message::Message;
 use percent_encoding::percent_decode_str;
 use redis::RedisConnectionInfo;
 use rustls::{ClientConfig, DEFAULT_VERSIONS};
@@ -196,13 +197,13 @@ impl Endpoint {
             (None, None) => {
                 return Err(self.invalid(
                     "url",
-                    "is missing; add it, or name a secret with url_secret",
+                    Message::new("is missing").advise("add it, or name a secret with url_secret"),
                 ));
             }
             (Some(_), Some(_)) => {
                 return Err(self.invalid(
                     "url_secret",
-                    "cannot be combined with url; remove one of them",
+                    Message::new("cannot be combined with url").advise("remove one of them"),
                 ));
             }
         };
@@ -258,13 +259,14 @@ impl Endpoint {
     fn tls(&self) -> Result<Arc<ClientConfig>, ConfigError> {
         let settings = &self.settings;
         let verifier = if let Some(path) = &settings.ca_file {
-            let file = CaFile::open(path).map_err(|error| self.invalid("ca_file", error))?;
+            let file =
+                CaFile::open(path).map_err(|error| self.invalid("ca_file", Message::new(error)))?;
             file.into_verifier()
         } else {
             system_verifier(Arc::new(system_roots()), None)
         };
         let mut tls = client_config(DEFAULT_VERSIONS, verifier)
-            .map_err(|error| self.invalid("url", error))?;
+            .map_err(|error| self.invalid("url", Message::new(error)))?;
         let certificate = &settings.client_cert_file;
         let key = &settings.client_key_file;
         let identity = ClientCertificate::from_settings(certificate.as_deref(), key.as_deref());
@@ -274,10 +276,10 @@ impl Endpoint {
         Ok(Arc::new(tls))
     }
 
-    fn invalid(&self, field: &str, message: impl ToString) -> ConfigError {
+    fn invalid(&self, field: &str, message: impl Into<Message>) -> ConfigError {
         self.config.wrong(
             &format!("capabilities.{SECTION}.{}.{field}", self.name),
-            message.to_string(),
+            message,
         )
     }
 }
@@ -286,32 +288,36 @@ impl Endpoint {
 fn parse_url(
     url: &str,
     default_port: u16,
-) -> Result<(Address, RedisConnectionInfo, bool), &'static str> {
-    const FORM: &str =
-        "is not a Redis URL; write redis://USER@HOST:PORT/DATABASE, or rediss:// for TLS";
+) -> Result<(Address, RedisConnectionInfo, bool), Message> {
+    let malformed = || {
+        Message::new("is not a Redis URL")
+            .advise("write redis://USER@HOST:PORT/DATABASE, or rediss:// for TLS")
+    };
     // These characters end the host part, so such a URL can even parse, with the user as its host.
     let login_and_rest = url.split_once("://").unwrap_or_default().1;
     if login_and_rest
         .split_once(['/', '?', '#'])
         .is_some_and(|(_, rest)| rest.contains('@') && !rest.contains("password="))
     {
-        return Err(
-            "has an unencoded /, ? or # in its password; write them as %2F, %3F and %23, or use password_secret",
-        );
+        return Err(Message::new("has an unencoded /, ? or # in its password")
+            .advise("write them as %2F, %3F and %23, or use password_secret"));
     }
-    let url = mz_sink_config::parse_url(url).map_err(|_| FORM)?;
+    let url = mz_sink_config::parse_url(url).map_err(|_| malformed())?;
     let is_tls = match url.scheme() {
         "redis" | "valkey" => false,
         "rediss" | "valkeys" => true,
-        _ => return Err(FORM),
+        _ => return Err(malformed()),
     };
     if url.query().is_some() || url.fragment().is_some() {
-        return Err(
-            "cannot have a query or a fragment; write redis://USER@HOST:PORT/DATABASE, and set password_secret for a password",
-        );
+        return Err(Message::new("cannot have a query or a fragment").advise(
+            "write redis://USER@HOST:PORT/DATABASE, and set password_secret for a password",
+        ));
     }
     let decode = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
-    let host = url.host_str().filter(|host| !host.is_empty()).ok_or(FORM)?;
+    let host = url
+        .host_str()
+        .filter(|host| !host.is_empty())
+        .ok_or_else(malformed)?;
     let address = Address {
         host: decode(host.trim_matches(['[', ']'])),
         port: url.port().unwrap_or(default_port),

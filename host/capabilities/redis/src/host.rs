@@ -3,13 +3,15 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
+use mz_sink_message::{Message, setting};
 use mz_sink_sandbox::HostState;
 use mz_sink_sandbox::budget::{Held, Permit};
 use redis::Value;
 use wasmtime::component::HasData;
 
-use crate::bindings::wire::{self, RedisError};
+use crate::bindings::wire;
 use crate::config::Endpoint;
+use crate::error::RedisError;
 use crate::link::Link;
 use crate::queue::Queue;
 use crate::reply;
@@ -52,9 +54,11 @@ impl RedisHost<'_> {
     fn slot(&mut self, name: &str) -> Result<(Link<'_>, &mut Queue), RedisError> {
         let Some(endpoint) = self.endpoints.get(name) else {
             let name: String = name.escape_debug().take(64).collect();
-            let message = format!(
-                "there is no Redis connection `{name}`; add [capabilities.redis.{name}] with its url"
-            );
+            let message = Message::new(format!("there is no Redis connection `{name}`"))
+                .advise_with(
+                    "add [{}] with its url",
+                    [setting(&format!("capabilities.redis.{name}"))],
+                );
             return Err(RedisError::Denied(message));
         };
         let slot = self.sessions.0.entry(name.into()).or_default();
@@ -157,7 +161,10 @@ impl RedisHost<'_> {
             .into_parts();
         if is_transaction {
             if reply::code(&replies[0]) == Some("NOPERM") {
-                let message = "the user may not run MULTI, so the commands ran without a transaction; add +multi +exec to its ACL";
+                let message = Message::new(
+                    "the user may not run MULTI, so the commands ran without a transaction",
+                )
+                .advise("add +multi +exec to its ACL");
                 return Err(self.named(name, RedisError::OutcomeUnknown(message.into())));
             }
             replies = reply::of_transaction(replies);
@@ -175,16 +182,21 @@ impl RedisHost<'_> {
         {
             self.host
                 .reporter()
-                .explain(format!("`{name}` connects to {addresses}"));
+                .explain(format!("`{name}` connects to {addresses}").into());
         }
+        let message = error.message_mut();
+        *message = message
+            .clone()
+            .after(format!("Redis connection `{name}`: "));
         error
-            .message_mut()
-            .insert_str(0, &format!("Redis connection `{name}`: "));
-        error
+    }
+
+    fn reply<T>(&self, result: Result<T, RedisError>) -> HostResult<T> {
+        Ok(result.map_err(|error| error.pass_on(&self.host.reporter())))
     }
 }
 
-type HostResult<T> = wasmtime::Result<Result<T, RedisError>>;
+type HostResult<T> = wasmtime::Result<Result<T, wire::RedisError>>;
 
 impl wire::Host for RedisHost<'_> {
     async fn pipeline(
@@ -192,7 +204,8 @@ impl wire::Host for RedisHost<'_> {
         connection: String,
         commands: Vec<wire::Command>,
     ) -> HostResult<Vec<wire::Value>> {
-        Ok(self.run(&connection, commands, false).await)
+        let result = self.run(&connection, commands, false).await;
+        self.reply(result)
     }
 
     async fn start_pipeline(
@@ -200,7 +213,8 @@ impl wire::Host for RedisHost<'_> {
         connection: String,
         commands: Vec<wire::Command>,
     ) -> HostResult<()> {
-        Ok(self.start(&connection, commands).await)
+        let result = self.start(&connection, commands).await;
+        self.reply(result)
     }
 
     async fn queue_pipeline(
@@ -208,11 +222,13 @@ impl wire::Host for RedisHost<'_> {
         connection: String,
         commands: Vec<wire::Command>,
     ) -> HostResult<()> {
-        Ok(self.queue(&connection, commands).await)
+        let result = self.queue(&connection, commands).await;
+        self.reply(result)
     }
 
     async fn finish_pipeline(&mut self, connection: String) -> HostResult<Vec<wire::Value>> {
-        Ok(self.finish(&connection).await)
+        let result = self.finish(&connection).await;
+        self.reply(result)
     }
 
     async fn transaction(
@@ -220,7 +236,8 @@ impl wire::Host for RedisHost<'_> {
         connection: String,
         commands: Vec<wire::Command>,
     ) -> HostResult<Vec<wire::Value>> {
-        Ok(self.run(&connection, commands, true).await)
+        let result = self.run(&connection, commands, true).await;
+        self.reply(result)
     }
 
     async fn is_cluster(&mut self, connection: String) -> HostResult<bool> {
@@ -229,7 +246,8 @@ impl wire::Host for RedisHost<'_> {
             let is_sharded = link.is_sharded().await;
             is_sharded.map_err(|error| self.named(&connection, error))
         };
-        Ok(is_cluster.await)
+        let result = is_cluster.await;
+        self.reply(result)
     }
 
     fn declare_acl(&mut self, connection: String, mut rules: Vec<String>) -> wasmtime::Result<()> {

@@ -16,6 +16,7 @@ mod capability;
 mod check;
 mod cluster;
 mod config;
+mod error;
 mod host;
 mod link;
 mod meter;

@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
+use mz_sink_message::Message;
 use mz_sink_sandbox::budget::{Budget, Held};
 use mz_sink_sandbox::interpose::{Call, CallOutcome, FaultAction, Interposer};
 use redis::Value;
 use tokio::sync::mpsc::UnboundedReceiver;
 
-use crate::bindings::wire::RedisError;
 use crate::config::Endpoint;
+use crate::error::RedisError;
 use crate::node::Replies;
 use crate::reply;
 use crate::request::{Request, argument};
@@ -107,7 +108,7 @@ impl Link<'_> {
             operation: &operation,
             body: &body,
         });
-        let closed = || "the connection was closed".to_owned();
+        let closed = || Message::new("the connection was closed");
         let result = match action.await {
             FaultAction::Passes => self.run(&request).await,
             FaultAction::Refused => Err(RedisError::NotSent(closed())),

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::stream::FuturesOrdered;
+use mz_sink_message::Message;
 use mz_sink_sandbox::budget::{Budget, Held};
 use redis::aio::MultiplexedConnection;
 use redis::{AsyncConnectionConfig, Cmd, ErrorKind, Pipeline, RedisResult, Value};
@@ -19,8 +20,8 @@ use tokio::time::{Instant, timeout};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use crate::bindings::wire::RedisError;
 use crate::config::{Address, Login};
+use crate::error::RedisError;
 use crate::meter::{Meter, Metered};
 use crate::request::Request;
 
@@ -45,7 +46,7 @@ impl Node {
         address: &Address,
         login: &Login,
         budget: &Budget,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, Message> {
         let connect = async {
             let stream = open(address).await?;
             let Some(tls) = &login.tls else {
@@ -64,9 +65,8 @@ impl Node {
         };
         let limit = CONNECT_TIMEOUT.min(login.timeout);
         let timed_out = || {
-            format!(
-                "no response within {limit:?}; check the url: rediss:// is for a TLS port, and redis:// for any other"
-            )
+            Message::new(format!("no response within {limit:?}"))
+                .advise("check the url: rediss:// is for a TLS port, and redis:// for any other")
         };
         timeout(limit, connect)
             .await
@@ -77,7 +77,7 @@ impl Node {
         stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
         login: &Login,
         budget: &Budget,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, Message> {
         let meter = Meter::new(budget);
         let options = AsyncConnectionConfig::new().set_response_timeout(None);
         let connected = MultiplexedConnection::new_with_config(
@@ -150,19 +150,22 @@ impl Node {
         let permit = self
             .meter
             .take()
-            .map_err(|exceeded| RedisError::Limit(exceeded.to_string()))?;
+            .map_err(|exceeded| RedisError::Limit(exceeded.message()))?;
         match replies {
             Ok(Ok(replies)) => Ok(Held::new(permit, replies)),
             Ok(Err(error)) => Err(RedisError::OutcomeUnknown(failure(&error))),
-            Err(_) => Err(RedisError::OutcomeUnknown(format!(
-                "no reply within {:?} (the connection's timeout)",
-                self.timeout
-            ))),
+            Err(_) => Err(RedisError::OutcomeUnknown(
+                format!(
+                    "no reply within {:?} (the connection's timeout)",
+                    self.timeout
+                )
+                .into(),
+            )),
         }
     }
 
     /// Runs a command of the host, whose reply is small.
-    pub(crate) async fn query(&self, command: &mut Cmd) -> Result<Value, String> {
+    pub(crate) async fn query(&self, command: &mut Cmd) -> Result<Value, Message> {
         let replies = self.run(Pipeline::new().add_command(command.clone())).await;
         let (mut replies, _) = replies.map_err(RedisError::into_message)?.into_parts();
         Ok(replies.pop().unwrap_or_default())
@@ -175,10 +178,11 @@ impl Drop for Node {
     }
 }
 
-async fn open(address: &Address) -> Result<TcpStream, String> {
+async fn open(address: &Address) -> Result<TcpStream, Message> {
     let stream = mz_sink_connect::tcp::connect(&address.host, address.port).await;
     stream.map_err(|error| {
-        format!("cannot connect ({error}); check the url, and that the server is running")
+        Message::new(format!("cannot connect ({error})"))
+            .advise("check the url, and that the server is running")
     })
 }
 
@@ -186,43 +190,43 @@ async fn handshake(
     tls: &Arc<ClientConfig>,
     host: &str,
     stream: TcpStream,
-) -> Result<TlsStream<TcpStream>, String> {
+) -> Result<TlsStream<TcpStream>, Message> {
     let name =
         ServerName::try_from(host.to_owned()).map_err(|_| "the host name is not valid for TLS")?;
-    TlsConnector::from(tls.clone()).connect(name, stream).await.map_err(|error| {
-        // Keep the host name out of the message, which the guest sees.
-        let error = error.to_string();
-        let reason = match error.strip_prefix("other error: ") {
-            Some(broken_rule) => &broken_rule.replace(host, "HOST"),
-            None => error.split(['"', '{']).next().unwrap_or_default().trim_end(),
-        };
-        format!("TLS failed ({reason}); check the host name and the port, and set ca_file for a private certificate authority")
-    })
+    TlsConnector::from(tls.clone())
+        .connect(name, stream)
+        .await
+        .map_err(|error| {
+            // Keep the host name out of the message, which the guest sees.
+            let error = error.to_string();
+            let reason = match error.strip_prefix("other error: ") {
+                Some(broken_rule) => &broken_rule.replace(host, "HOST"),
+                None => error
+                    .split(['"', '{'])
+                    .next()
+                    .unwrap_or_default()
+                    .trim_end(),
+            };
+            Message::new(format!("TLS failed ({reason})")).advise(
+                "check the host name and the port, and set ca_file for a private certificate \
+                 authority",
+            )
+        })
 }
 
 /// The library's own message can quote a reply, so only its kind is used.
-fn failure(error: &redis::RedisError) -> String {
+fn failure(error: &redis::RedisError) -> Message {
     match error.kind() {
-        ErrorKind::AuthenticationFailed => "the login was refused; check the user name and the password (password_secret, or percent-encoded in the url)",
-        ErrorKind::Parse => "the server does not speak the Redis protocol; check the port in the url",
-        ErrorKind::Io => "the connection was closed; if this persists, check whether the server needs rediss:// or client_cert_file",
-        _ => "the database cannot be selected; check its number in the url, and that the user may run SELECT",
-    }
-    .into()
-}
-
-impl RedisError {
-    pub(crate) fn message_mut(&mut self) -> &mut String {
-        match self {
-            Self::Denied(message)
-            | Self::NotSent(message)
-            | Self::OutcomeUnknown(message)
-            | Self::Limit(message)
-            | Self::Invalid(message) => message,
-        }
-    }
-
-    pub(crate) fn into_message(mut self) -> String {
-        std::mem::take(self.message_mut())
+        ErrorKind::AuthenticationFailed => Message::new("the login was refused").advise(
+            "check the user name and the password (password_secret, or percent-encoded in \
+                 the url)",
+        ),
+        ErrorKind::Parse => Message::new("the server does not speak the Redis protocol")
+            .advise("check the port in the url"),
+        ErrorKind::Io => Message::new("the connection was closed").advise(
+            "if this persists, check whether the server needs rediss:// or client_cert_file",
+        ),
+        _ => Message::new("the database cannot be selected")
+            .advise("check its number in the url, and that the user may run SELECT"),
     }
 }

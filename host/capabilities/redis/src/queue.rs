@@ -6,7 +6,7 @@ use mz_sink_sandbox::budget::{Budget, Held, Permit};
 use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
 use tokio::task::JoinSet;
 
-use crate::bindings::wire::RedisError;
+use crate::error::RedisError;
 use crate::link::Link;
 use crate::node::Replies;
 use crate::request::{COPIES, Request};
@@ -51,9 +51,12 @@ impl Queue {
         if self.permits.len() < MAX_UNFINISHED {
             return Ok(());
         }
-        Err(RedisError::Limit(format!(
-            "{MAX_UNFINISHED} pipelines are unfinished; finish one before queueing another"
-        )))
+        Err(RedisError::Limit(
+            format!(
+                "{MAX_UNFINISHED} pipelines are unfinished; finish one before queueing another"
+            )
+            .into(),
+        ))
     }
 
     /// Waits until a request of this size fits beside the running ones, or none is running.

@@ -1,10 +1,12 @@
 //! Validates the commands of a guest.
 
+use mz_sink_message::Message;
 use mz_sink_sandbox::budget::{Budget, Permit};
 use redis::{Arg, Cmd, Pipeline};
 
-use crate::bindings::wire::{self, Argument, RedisError};
+use crate::bindings::wire::{self, Argument};
 use crate::config::Endpoint;
+use crate::error::RedisError;
 
 /// These would change the user or the database, leave state for the next call, or break the pairing of
 /// commands and replies.
@@ -69,14 +71,18 @@ impl Request {
         let bytes = size(&commands);
         let allowed = endpoint.max_request();
         if bytes > allowed {
-            return Err(RedisError::Limit(format!(
-                "the request is {bytes} bytes, but capabilities.redis.{}.max_request allows only {allowed}; raise that limit",
-                endpoint.name
-            )));
+            return Err(RedisError::Limit(
+                Message::new(format!(
+                    "the request is {bytes} bytes, but capabilities.redis.{}.max_request \
+                         allows only {allowed}",
+                    endpoint.name
+                ))
+                .advise("raise that limit"),
+            ));
         }
         let permit = budget
             .take(bytes * COPIES)
-            .map_err(|exceeded| RedisError::Limit(exceeded.to_string()))?;
+            .map_err(|exceeded| RedisError::Limit(exceeded.message()))?;
         let mut pipeline = Pipeline::with_capacity(commands.len() + 2);
         if is_transaction {
             pipeline.cmd("MULTI");
@@ -121,9 +127,9 @@ fn validated(arguments: &[Argument]) -> Result<Cmd, RedisError> {
     let is_debugger = is_word(&command, 0, "SCRIPT") && is_word(&command, 1, "DEBUG");
     let stateful = STATEFUL.into_iter().find(|name| is_word(&command, 0, name));
     match stateful.or(is_debugger.then_some("SCRIPT DEBUG")) {
-        Some(name) => Err(RedisError::Invalid(format!(
-            "{name} is not allowed, because it changes the state of the connection"
-        ))),
+        Some(name) => Err(RedisError::Invalid(
+            format!("{name} is not allowed, because it changes the state of the connection").into(),
+        )),
         None => Ok(command),
     }
 }

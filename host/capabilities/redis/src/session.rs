@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
+use mz_sink_message::Message;
 use mz_sink_sandbox::budget::{Budget, Held};
 use redis::{Value, cmd};
 
-use crate::bindings::wire::RedisError;
 use crate::cluster::Cluster;
 use crate::config::{Address, Endpoint, Login, Resolved};
+use crate::error::RedisError;
 use crate::node::Node;
 use crate::reply;
 use crate::request::Request;
@@ -22,7 +23,10 @@ pub(crate) enum Session {
 }
 
 impl Session {
-    pub(crate) async fn connect(endpoint: &Arc<Endpoint>, budget: &Budget) -> Result<Self, String> {
+    pub(crate) async fn connect(
+        endpoint: &Arc<Endpoint>,
+        budget: &Budget,
+    ) -> Result<Self, Message> {
         let shared = endpoint.clone();
         let resolved = tokio::task::spawn_blocking(move || shared.resolve()).await;
         let resolved = resolved
@@ -54,27 +58,30 @@ impl Session {
         result
     }
 
-    async fn open(address: &Address, login: &Login, budget: &Budget) -> Result<Self, String> {
+    async fn open(address: &Address, login: &Login, budget: &Budget) -> Result<Self, Message> {
         let node = Node::connect(address, login, budget).await?;
         // No ACL can deny HELLO. A proxy that does not know it stands for one primary.
         let hello = node.query(cmd("HELLO").arg(2)).await?;
         if reply::code(&hello) == Some("NOAUTH") {
-            return Err(
-                "the server requires a login; set password_secret, or REDISCLI_AUTH with --to"
-                    .into(),
-            );
+            return Err(Message::new("the server requires a login")
+                .advise("set password_secret, or REDISCLI_AUTH with --to"));
         }
         if reply::code(&hello) == Some("DENIED") {
-            return Err("the server is in protected mode; give its user a password, and set password_secret".into());
+            return Err(Message::new("the server is in protected mode")
+                .advise("give its user a password, and set password_secret"));
         }
         let field = |name: &str| {
             let mut pairs = reply::items(&hello).chunks_exact(2);
             reply::text(&pairs.find(|pair| reply::text(&pair[0]) == Some(name))?[1])
         };
         match (field("mode"), field("role")) {
-            (Some("cluster"), _) => Ok(Self::Cluster(Box::new(Cluster::discover(address, node, login.clone(), budget).await?))),
-            (Some("sentinel"), _) => Err("the server is a sentinel; list it in sentinels, and use the primary's name as the host in url".into()),
-            (_, Some("replica")) => Err("the server is a replica; unless a failover is in progress, set url to the primary".into()),
+            (Some("cluster"), _) => Ok(Self::Cluster(Box::new(
+                Cluster::discover(address, node, login.clone(), budget).await?,
+            ))),
+            (Some("sentinel"), _) => Err(Message::new("the server is a sentinel")
+                .advise("list it in sentinels, and use the primary's name as the host in url")),
+            (_, Some("replica")) => Err(Message::new("the server is a replica")
+                .advise("unless a failover is in progress, set url to the primary")),
             _ => Ok(Self::Primary(node)),
         }
     }
@@ -96,7 +103,7 @@ impl Session {
 
     /// Whether the keys of a script must be in one slot. A sharded server behind a proxy looks like one primary
     /// until it is given keys of several slots.
-    pub(crate) async fn is_sharded(&self, endpoint: &Endpoint) -> Result<bool, String> {
+    pub(crate) async fn is_sharded(&self, endpoint: &Endpoint) -> Result<bool, Message> {
         let Self::Primary(node) = self else {
             return Ok(true);
         };
@@ -108,7 +115,7 @@ impl Session {
     }
 
     /// The reply to INFO of every primary.
-    pub(crate) async fn info(&mut self) -> Result<Vec<Value>, String> {
+    pub(crate) async fn info(&mut self) -> Result<Vec<Value>, Message> {
         match self {
             Self::Primary(node) => Ok(vec![node.query(&mut cmd("INFO")).await?]),
             Self::Cluster(cluster) => {
@@ -149,8 +156,8 @@ fn probe_keys(endpoint: &Endpoint) -> Vec<String> {
 }
 
 /// The address of the primary and the login for it, from the first sentinel that knows it.
-async fn ask_sentinels(resolved: &Resolved, budget: &Budget) -> Result<(Address, Login), String> {
-    let mut failure = String::new();
+async fn ask_sentinels(resolved: &Resolved, budget: &Budget) -> Result<(Address, Login), Message> {
+    let mut failure = Message::default();
     for (address, login) in &resolved.sentinels {
         let asked = async {
             let node = Node::connect(address, login, budget).await?;
@@ -171,8 +178,10 @@ async fn ask_sentinels(resolved: &Resolved, budget: &Budget) -> Result<(Address,
                 })
             };
             address().ok_or_else(|| match reply::code(&reply) {
-                Some(code) => format!("the reply was {code}; check sentinels and sentinel_password_secret"),
-                None => "the primary's name is unknown; the host in url must be the name in `sentinel monitor`".into(),
+                Some(code) => Message::new(format!("the reply was {code}"))
+                    .advise("check sentinels and sentinel_password_secret"),
+                None => Message::new("the primary's name is unknown")
+                    .advise("the host in url must be the name in `sentinel monitor`"),
             })
         };
         match asked.await {
@@ -180,7 +189,5 @@ async fn ask_sentinels(resolved: &Resolved, budget: &Budget) -> Result<(Address,
             Err(error) => failure = error,
         }
     }
-    Err(format!(
-        "no sentinel returned the primary's address: {failure}"
-    ))
+    Err(failure.after("no sentinel returned the primary's address: "))
 }

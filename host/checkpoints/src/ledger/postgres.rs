@@ -6,7 +6,7 @@ use mz_sink_connect::ConnectSource;
 use mz_sink_core::batch::SinkError;
 use mz_sink_core::ledger::Manifest;
 use mz_sink_driver::ledger::{LedgerStore, StoreError, StoreFuture, StoredManifest, Update};
-use mz_sink_message::foreign;
+use mz_sink_message::Message;
 use tokio_postgres::Row;
 use tokio_postgres::types::{FromSql, ToSql, Type};
 
@@ -128,12 +128,14 @@ impl PostgresLedger {
             Err(error) => Err(error),
         };
         let name = self.connection.table.connection();
-        let unusable = |why: &str| {
-            StoreError::Unusable(format!(
-                "the ledger cannot be stored through {name}: {why}; allow its role to create the \
-                 tables mz_wasm_sink_ledgers and mz_wasm_sink_ledger_pages, or to read and write \
-                 them"
-            ))
+        let unusable = |why: Message| {
+            StoreError::Unusable(
+                why.after(format!("the ledger cannot be stored through {name}: "))
+                    .advise(
+                        "allow its role to create the tables mz_wasm_sink_ledgers and \
+                     mz_wasm_sink_ledger_pages, or to read and write them",
+                    ),
+            )
         };
         Err(match result {
             Ok(rows) => return Ok(Some(rows)),
@@ -142,17 +144,17 @@ impl PostgresLedger {
             }
             // The detail of an error can quote a page.
             Err(StatementError::Refused(error)) if self.connection.is_temporary(&error) => {
-                StoreError::Transient(format!("{name}: {}", foreign(&error.message)))
+                StoreError::Transient(format!("{name}: {}", error.message).into())
             }
-            Err(StatementError::Refused(error)) => unusable(&foreign(&error.message)),
-            Err(StatementError::NotSent(SinkError::Store(why))) => unusable(&why),
+            Err(StatementError::Refused(error)) => unusable(error.message.into()),
+            Err(StatementError::NotSent(SinkError::Store(why))) => unusable(why),
             Err(StatementError::NotSent(SinkError::Retryable(failure))) => {
                 StoreError::Transient(failure.message)
             }
             Err(StatementError::NotSent(_)) => {
-                StoreError::Transient(format!("{name}: not connected"))
+                StoreError::Transient(format!("{name}: not connected").into())
             }
-            Err(StatementError::Lost(why)) => StoreError::Transient(why),
+            Err(StatementError::Lost(why)) => StoreError::Transient(why.into()),
         })
     }
 }

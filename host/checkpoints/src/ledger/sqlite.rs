@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use mz_sink_driver::ledger::{LedgerStore, StoreError, StoreFuture, StoredManifest, Update};
+use mz_sink_message::{Message, setting};
 use rusqlite::{Connection, ErrorCode, OpenFlags, OptionalExtension as _, TransactionBehavior};
 
 use super::signed;
@@ -195,12 +196,17 @@ impl Database {
         match code {
             Some(ErrorCode::DatabaseCorrupt | ErrorCode::NotADatabase) => StoreError::Corrupt,
             Some(ErrorCode::DatabaseBusy | ErrorCode::FileLockingProtocolFailed) => {
-                StoreError::Transient(format!("another process has locked the ledger {path}"))
+                StoreError::Transient(
+                    format!("another process has locked the ledger {path}").into(),
+                )
             }
-            _ => StoreError::Unusable(format!(
-                "the ledger {path} cannot be used: {error}; make its directory writable and check \
-                 its free space, or set ledger.store to another file"
-            )),
+            _ => StoreError::Unusable(
+                Message::new(format!("the ledger {path} cannot be used: {error}")).advise_with(
+                    "make its directory writable and check its free space, or set {} to another \
+                     file",
+                    [setting("ledger.store")],
+                ),
+            ),
         }
     }
 }

@@ -121,7 +121,7 @@ async fn what_was_read_is_still_there_after_a_power_loss() {
 
 async fn refusal(path: PathBuf) -> String {
     match FileCheckpoint::new(path).read().await {
-        Err(SinkError::Store(text)) => text,
+        Err(SinkError::Store(message)) => message.to_string(),
         other => panic!("not refused: {other:?}"),
     }
 }
@@ -190,7 +190,17 @@ async fn only_this_user_can_read_the_files_and_their_place_is_checked() {
         assert_eq!(mode & 0o777, 0o600, "{file:?}");
     }
     let no_folder = FileCheckpoint::new(folder.path().join("no/file")).check();
-    assert!(no_folder.unwrap_err().contains("create the directory"));
+    assert!(
+        no_folder
+            .unwrap_err()
+            .to_string()
+            .contains("create the directory")
+    );
     let a_folder = FileCheckpoint::new(folder.path().into()).check();
-    assert!(a_folder.unwrap_err().contains("use a dedicated file"));
+    assert!(
+        a_folder
+            .unwrap_err()
+            .to_string()
+            .contains("use a dedicated file")
+    );
 }

@@ -111,7 +111,7 @@ async fn postgres_keeps_the_contract() {
     let open = |sink_id: &str| {
         let url = database.url();
         let connect = move || {
-            ConnectOptions::parse(Names::materialize(), &url, None).map_err(|e| e.to_string())
+            ConnectOptions::parse(Names::materialize(), &url, None).map_err(|error| error.message())
         };
         let keys = LedgerKeys {
             own: sink_id.into(),

@@ -120,7 +120,7 @@ async fn a_table_that_cannot_be_created_is_reported_with_its_definition() {
         .replace(None, &text(1, "a"))
         .await;
     assert!(
-        matches!(&result, Err(SinkError::Store(text)) if text.contains(r#"CREATE TABLE "nowhere"."t" ("#)),
+        matches!(&result, Err(SinkError::Store(text)) if text.to_string().contains(r#"CREATE TABLE "nowhere"."t" ("#)),
         "{result:?}"
     );
 }

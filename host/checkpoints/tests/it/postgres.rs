@@ -18,7 +18,7 @@ fn store(url: &str) -> PostgresCheckpoint {
         password: "postgres.main.password_secret".into(),
     };
     let connect =
-        move || ConnectOptions::parse(names.clone(), &url, None).map_err(|error| error.to_string());
+        move || ConnectOptions::parse(names.clone(), &url, None).map_err(|error| error.message());
     PostgresCheckpoint::new(SINK.into(), "main".into(), Arc::new(connect))
 }
 
@@ -101,7 +101,10 @@ async fn a_role_that_may_not_write_and_a_wrong_password_are_told_at_once() {
     };
     let mut reader = store(&database.cluster().url(&name, database.name()));
     let told = refused(reader.read().await.map(drop));
-    assert!(told.contains("; grant its role CREATE"), "{told}");
+    assert!(
+        told.to_string().contains("; grant its role CREATE"),
+        "{told}"
+    );
     admin
         .batch_execute(&format!("GRANT SELECT ON mz_wasm_sink TO {name}"))
         .await
@@ -111,5 +114,5 @@ async fn a_role_that_may_not_write_and_a_wrong_password_are_told_at_once() {
 
     let wrong = database.url().replace(postgres_server::PASSWORD, "other");
     let told = refused(store(&wrong).read().await.map(drop));
-    assert!(!told.contains("other"), "{told}");
+    assert!(!told.to_string().contains("other"), "{told}");
 }

@@ -17,7 +17,7 @@ const LETTERS: &str = "CREATE TABLE mz_wasm_sink_dead_letters \
 
 fn stores(url: String) -> (PostgresCheckpoint, DeadLetterTable) {
     let connect: ConnectSource = Arc::new(move || {
-        ConnectOptions::parse(Names::materialize(), &url, None).map_err(|error| error.to_string())
+        ConnectOptions::parse(Names::materialize(), &url, None).map_err(|error| error.message())
     });
     (
         PostgresCheckpoint::new(SINK.into(), "main".into(), connect.clone()),

@@ -244,18 +244,17 @@ mod shell_tests;
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::disallowed_methods)]
     use clap::CommandFactory;
     use mz_sink_message::Message;
 
     use super::*;
 
-    fn advice(arguments: &str, text: &str) -> (String, Vec<String>) {
+    fn advice(arguments: &str, remedy: &str) -> (String, Vec<String>) {
         let words = ["mz-wasm-sink"].into_iter().chain(arguments.split(' '));
         let matches = crate::Arguments::command().get_matches_from(words);
         let invocation = Invocation::new(&matches);
-        let error =
-            Failure::failed_with("code", Message::parse(text)).for_audience(&invocation.audience());
+        let message = Message::new("it failed").advise_as_guest(remedy);
+        let error = Failure::failed("code", message).for_audience(&invocation.audience());
         (error.text().into(), invocation.notes(&error))
     }
 
@@ -279,7 +278,7 @@ mod tests {
                 " webhook --from t --to HIDDEN --set sink.headers.x-key=HIDDEN",
             ),
         ] {
-            let (text, notes) = advice(arguments, "it failed; run `mz-wasm-sink resnapshot`");
+            let (text, notes) = advice(arguments, "run `mz-wasm-sink resnapshot`");
             let expected = format!("it failed; run `mz-wasm-sink resnapshot{selector}`");
             assert_eq!(text, expected);
             assert_eq!(notes.len(), usize::from(selector.contains(HIDDEN)));
@@ -290,12 +289,13 @@ mod tests {
     fn a_rejected_row_is_no_sign_of_a_second_sink() {
         let words = "mz-wasm-sink run postgres --from t --to postgres://h".split(' ');
         let matches = crate::Arguments::command().get_matches_from(words);
-        for (text, notes) in [
-            ("the table t does not exist: run", 1),
-            ("a row was rejected. Correct the row and run", 0),
+        for (problem, verb, notes) in [
+            ("the table t does not exist", "run", 1),
+            ("a row was rejected", "Correct the row and run", 0),
         ] {
-            let message = Message::parse(&format!("{text} `mz-wasm-sink resnapshot`"));
-            let error = Failure::needs_operator_with("sink-permanent", message);
+            let message =
+                Message::new(problem).advise_as_guest(&format!("{verb} `mz-wasm-sink resnapshot`"));
+            let error = Failure::needs_operator("sink-permanent", message);
             assert_eq!(Invocation::new(&matches).notes(&error).len(), notes);
         }
     }
@@ -320,7 +320,7 @@ mod tests {
                 &["--set 'grants.http[0].headers=[\"a\", \"b\"]'"],
             ),
             (
-                "set `env = \"...\"` and `hosts = [\"http://h\"]` in [secrets.k]",
+                "set `env = \"...\"` in [secrets.k], and secrets.k.hosts = [\"http://h\"]",
                 &[
                     "--secret k=ENV_VAR",
                     "--set 'secrets.k.hosts=[\"http://h\"]'",
@@ -332,7 +332,7 @@ mod tests {
             ),
         ] {
             let flags = "run webhook --from t --to http://h";
-            let (_, notes) = advice(flags, &format!("it failed; {remedy}"));
+            let (_, notes) = advice(flags, remedy);
             assert_eq!(notes.len(), expected.len(), "{remedy}: {notes:?}");
             for (note, expected) in notes.iter().zip(expected) {
                 assert!(note.ends_with(expected), "{remedy}: {note}");

@@ -3,7 +3,6 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use mz_sink_message::Message;
 use mz_sink_project::{Built, Candidate};
 use mz_sink_runtime::{Failure, load};
 
@@ -109,11 +108,5 @@ fn lenient_config(file: &Path) -> Option<Config> {
 }
 
 pub(super) fn failure(error: &mz_sink_project::Error) -> Failure {
-    Failure::usage_with("build", project_message(error))
-}
-
-/// The project crate does not depend on the core, so its errors have their advice in their text.
-#[allow(clippy::disallowed_methods, reason = "released `project::Error`")]
-pub(super) fn project_message(error: &mz_sink_project::Error) -> Message {
-    Message::parse(&error.to_string())
+    Failure::usage("build", error.message())
 }

@@ -45,6 +45,6 @@ pub fn prompt(question: &str) -> Result<Option<String>, Failure> {
     let mut line = String::new();
     write!(io::stderr(), "{question} ")
         .and_then(|()| io::stdin().read_line(&mut line))
-        .map_err(|e| Failure::failed("terminal", e))?;
+        .map_err(|e| Failure::failed("terminal", e.to_string()))?;
     Ok(Some(line.trim().to_owned()).filter(|line| !line.is_empty()))
 }

@@ -31,7 +31,8 @@ pub struct Arguments {
 /// # Errors
 /// Returns an error if a step fails, or the target differs from the view.
 pub fn run(arguments: &Arguments) -> Result<(), Failure> {
-    let program = std::env::current_exe().map_err(|error| Failure::failed("demo", error))?;
+    let program =
+        std::env::current_exe().map_err(|error| Failure::failed("demo", error.to_string()))?;
     let failed = |error| Failure::failed("demo", format!("{error:#}"));
     block_on(async {
         let mut shutdown = signals::watch(CLEAN_UP)?;

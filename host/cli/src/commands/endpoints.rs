@@ -2,7 +2,6 @@
 
 use std::path::Path;
 
-use mz_sink_message::Message;
 use mz_sink_runtime::scaffold::Request;
 use mz_sink_runtime::{Builtin, Failure};
 use mz_sink_supervisor::locate::{self, LocatedSink};
@@ -95,7 +94,6 @@ impl Endpoints {
     ///
     /// # Errors
     /// Returns an error if the component or a flag cannot be used.
-    #[allow(clippy::disallowed_methods, reason = "released `Preset`")]
     pub fn derive(
         &self,
         component: Option<&ComponentPlace>,
@@ -124,7 +122,7 @@ impl Endpoints {
         };
         let (found, preset) = block_on_thread(async || request.derive().await)?;
         if let Some(reason) = preset.needs_file {
-            return Err(Failure::usage_with("arguments", Message::parse(reason)));
+            return Err(Failure::usage("arguments", reason));
         }
         crate::reader::set_sink_id(&found.config.sink_id);
         let sink = LocatedSink::derived(component.clone(), found.config, found.document.text());

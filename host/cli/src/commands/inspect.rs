@@ -66,7 +66,7 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
 /// When it could not.
 pub(super) fn check_schema(inspection: &Inspection) -> Result<(), Failure> {
     config::check_schema(&inspection.config_schema)
-        .map_err(|e| Failure::usage_with("component", e.message()))
+        .map_err(|e| Failure::usage("component", e.message()))
 }
 
 /// Asks a component what it is.
@@ -74,10 +74,10 @@ pub(super) fn check_schema(inspection: &Inspection) -> Result<(), Failure> {
 /// # Errors
 /// When it does not answer.
 pub(super) fn ask(component: &SinkComponent) -> Result<Inspection, Failure> {
-    let runtime = Runtime::new().map_err(|e| Failure::failed("runtime", e))?;
+    let runtime = Runtime::new().map_err(|e| Failure::failed("runtime", e.to_string()))?;
     runtime
         .block_on(component.inspect())
-        .map_err(|e| Failure::usage_with("component", e.message()))
+        .map_err(|e| Failure::usage("component", e.message()))
 }
 
 /// One import as a permission.

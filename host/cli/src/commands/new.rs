@@ -12,7 +12,6 @@ use mz_sink_project::{Form, Language, SourceColumn, SourceView};
 use mz_sink_runtime::Failure;
 use mz_sink_runtime::scaffold::SourceObject;
 
-use crate::commands::build::project_message;
 use crate::commands::runtime::block_on;
 use crate::output::{self, one_line};
 
@@ -58,7 +57,7 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
     };
     let views = source_views(arguments)?;
     let created = mz_sink_project::create_for(&arguments.name, arguments.lang, form, &views)
-        .map_err(|error| Failure::usage_with("project", project_message(&error)))?;
+        .map_err(|error| Failure::usage("project", error.message()))?;
     let next: Vec<_> = created.next.iter().map(|line| one_line(line)).collect();
     output::print(&format!(
         "Created {}, a sink in {}. Next steps:\n\n  {}\n\nIts README.md shows how to run and \

@@ -68,7 +68,7 @@ fn find<'a>(listing: &'a Listing, wanted: &str) -> Result<&'a TenantSink, Failur
     let mut sinks = listing.sinks.iter();
     match sinks.find(|(name, _)| name.to_string() == wanted) {
         Some((_, Ok(sink))) => Ok(sink),
-        Some((_, Err(error))) => Err(Failure::failed_with("config", error.message())),
+        Some((_, Err(error))) => Err(Failure::failed("config", error.message())),
         None => Err(
             Failure::usage("arguments", format!("there is no sink {wanted}"))
                 .advise("`plan` lists them as TENANT/NAME"),

@@ -15,7 +15,7 @@ const STACK_BYTES: usize = 8 << 20;
 pub fn new() -> Result<Runtime, Failure> {
     let mut builder = Builder::new_multi_thread();
     let built = builder.thread_stack_size(STACK_BYTES).enable_all().build();
-    built.map_err(|error| Failure::failed("runtime", error))
+    built.map_err(|error| Failure::failed("runtime", error.to_string()))
 }
 
 /// Runs it to its end.

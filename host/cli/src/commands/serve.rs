@@ -76,7 +76,7 @@ fn drain_timeout(text: &str) -> Result<Duration, &'static str> {
 /// When the directory cannot be used at the start, or a sink does not stop in time.
 pub fn run(arguments: &Arguments) -> Result<(), Failure> {
     let log = telemetry::start_with_recent(arguments.log_format);
-    let failed = |error| Failure::failed("runtime", error);
+    let failed = |error: std::io::Error| Failure::failed("runtime", error.to_string());
     let runtime = super::runtime::new()?;
     let components = mz_sink_supervisor::component_runtime().map_err(failed)?;
     let outcome = runtime.block_on(serve(arguments, log, components.handle().clone()));
@@ -94,7 +94,7 @@ async fn serve(arguments: &Arguments, log: RecentLog, threads: Handle) -> Result
         ..SupervisorOptions::default()
     };
     let hangup = signal(SignalKind::hangup());
-    let mut hangup = hangup.map_err(|error| Failure::failed("signals", error))?;
+    let mut hangup = hangup.map_err(|error| Failure::failed("signals", error.to_string()))?;
     let config_dir = match &arguments.config_dir {
         Some(config_dir) if !arguments.kubernetes => config_dir,
         _ => return serve_pod(arguments, options).await,

@@ -23,7 +23,7 @@ pub fn completions(shell: Shell, mut command: Command) -> Result<(), Failure> {
 /// When standard output cannot be written.
 pub fn manual(mut command: Command) -> Result<(), Failure> {
     command.build();
-    let failed = |error| Failure::failed("output", error);
+    let failed = |error: std::io::Error| Failure::failed("output", error.to_string());
     let mut page = Vec::new();
     clap_mangen::Man::new(command.clone())
         .render(&mut page)

@@ -16,7 +16,7 @@ use mz_sink_core::live::{Live, LiveConfig};
 use mz_sink_core::session::{SessionConfig, SessionError};
 use mz_sink_core::types::Envelope;
 use mz_sink_driver::{LiveFailure, PresentRead, SpillFiles, look_up};
-use mz_sink_message::{Audience, Message};
+use mz_sink_message::Audience;
 use mz_sink_runtime::deployment::connect_options;
 use mz_sink_runtime::materialize::Materialize;
 use mz_sink_runtime::scaffold::split_key;
@@ -148,7 +148,8 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
             std::process::exit(0);
         });
     }
-    let runtime = tokio::runtime::Runtime::new().map_err(|e| Failure::failed("runtime", e))?;
+    let runtime =
+        tokio::runtime::Runtime::new().map_err(|e| Failure::failed("runtime", e.to_string()))?;
     let outcome = runtime.block_on(tail(arguments));
     // An output that is never read must not keep the process alive.
     runtime.shutdown_timeout(Duration::from_secs(1));
@@ -236,7 +237,6 @@ async fn plan(
     planned.ok()
 }
 
-#[allow(clippy::disallowed_methods, reason = "released `LiveFailure`")]
 fn live_failure(error: LiveFailure) -> Failure {
     let code = match error {
         LiveFailure::Server(error) => return failure(error),
@@ -244,7 +244,7 @@ fn live_failure(error: LiveFailure) -> Failure {
         LiveFailure::Live(_) => "live",
         _ => "spill",
     };
-    Failure::failed_with(code, Message::parse(&error.to_string()))
+    Failure::failed(code, error.message())
 }
 
 impl Connection {
@@ -273,7 +273,6 @@ impl Connection {
     ///
     /// # Errors
     /// When the URL or the password cannot be used.
-    #[allow(clippy::disallowed_methods, reason = "released `OptionsError`")]
     pub fn open(&self) -> Result<(Materialize, Option<String>), Failure> {
         if let Some(path) = &self.config {
             // clap would take the variable for a conflict too.
@@ -304,10 +303,8 @@ impl Connection {
             url: "the URL".into(),
             password: "--password-env".into(),
         };
-        let options =
-            ConnectOptions::parse(names, url, password.transpose()?).map_err(|error| {
-                Failure::usage_with("arguments", Message::parse(&error.to_string()))
-            })?;
+        let options = ConnectOptions::parse(names, url, password.transpose()?)
+            .map_err(|error| Failure::usage("arguments", error.message()))?;
         Ok((Materialize::new(options, None), self.cluster.clone()))
     }
 }
@@ -349,5 +346,5 @@ fn failure(error: SessionError) -> Failure {
         },
         _ => message,
     };
-    Failure::failed_with(error.code(), message).for_audience(&Audience::library())
+    Failure::failed(error.code(), message).for_audience(&Audience::library())
 }

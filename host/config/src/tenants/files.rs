@@ -7,6 +7,8 @@ use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Component, Path, PathBuf};
 
+use mz_sink_message::Message;
+
 use crate::error::{ConfigError, refused};
 use crate::input::read_text;
 use crate::parse::line_of;
@@ -63,12 +65,12 @@ impl File {
     }
 
     /// An error about this file.
-    pub fn refused(&self, message: impl ToString) -> ConfigError {
+    pub fn refused(&self, message: impl Into<Message>) -> ConfigError {
         refused(&self.path, message)
     }
 
     /// An error about a field of this file, with the field's line.
-    pub fn invalid(&self, field: &str, message: impl ToString) -> ConfigError {
+    pub fn invalid(&self, field: &str, message: impl Into<Message>) -> ConfigError {
         ConfigError::at(&self.path, line_of(&self.text, field), field, message)
     }
 }
@@ -77,7 +79,7 @@ impl Folder {
     /// The directory itself.
     pub fn open(path: &Path) -> Result<Self, ConfigError> {
         let root = fs::canonicalize(path).map_err(|error| {
-            let text = format!("{error}; specify the directory with --config-dir");
+            let text = Message::new(error).advise("specify the directory with --config-dir");
             refused(path, text)
         })?;
         Ok(Self {
@@ -92,7 +94,10 @@ impl Folder {
         let path = self.path.join(name);
         let resolved = self.resolve(&path)?;
         if !resolved.is_dir() {
-            return Err(refused(&path, "is not a directory; create one"));
+            return Err(refused(
+                &path,
+                Message::new("is not a directory").advise("create one"),
+            ));
         }
         let root = self.root.clone();
         Ok(Self {
@@ -172,7 +177,10 @@ impl Folder {
             match entry.file_name().into_string() {
                 Ok(name) if name.starts_with('.') => {}
                 Ok(name) => found.push((name, path)),
-                Err(_) => problems.push(refused(&path, "its name is not UTF-8; rename it")),
+                Err(_) => problems.push(refused(
+                    &path,
+                    Message::new("its name is not UTF-8").advise("rename it"),
+                )),
             }
         }
         found.sort();
@@ -198,8 +206,10 @@ impl Folder {
             }
             // The message must not reveal whether the target exists.
             _ => {
-                let text = "is a symbolic link that points outside its directory, or to nothing; \
-                            replace it with the file itself";
+                let text = Message::new(
+                    "is a symbolic link that points outside its directory, or to nothing",
+                )
+                .advise("replace it with the file itself");
                 Err(refused(path, text))
             }
         }
@@ -210,15 +220,21 @@ impl Folder {
             refused(
                 path,
                 match error.kind() {
-                    ErrorKind::InvalidData => "is not UTF-8; save it as plain text".to_owned(),
-                    _ => format!("cannot be read: {error}; check its permissions"),
+                    ErrorKind::InvalidData => {
+                        Message::new("is not UTF-8").advise("save it as plain text")
+                    }
+                    _ => Message::new(format!("cannot be read: {error}"))
+                        .advise("check its permissions"),
                 },
             )
         };
         let found = self.resolve(path)?;
         let about = fs::metadata(&found).map_err(cannot)?;
         if !about.is_file() {
-            return Err(refused(path, "is not a regular file; remove it"));
+            return Err(refused(
+                path,
+                Message::new("is not a regular file").advise("remove it"),
+            ));
         }
         check_length(about.len(), path)?;
         let text = read_text(&found, LONGEST).map_err(cannot)?;
@@ -278,7 +294,10 @@ fn check_name(name: &str, path: &Path) -> Result<(), ConfigError> {
     if (1..=NAME).contains(&name.len()) && name.chars().all(is_allowed) {
         return Ok(());
     }
-    let text = format!("the name must be 1 to {NAME} characters from A-Z a-z 0-9 _ -; rename it");
+    let text = Message::new(format!(
+        "the name must be 1 to {NAME} characters from A-Z a-z 0-9 _ -"
+    ))
+    .advise("rename it");
     Err(refused(path, text))
 }
 
@@ -286,7 +305,7 @@ fn check_length(length: u64, path: &Path) -> Result<(), ConfigError> {
     if length > LONGEST {
         return Err(refused(
             path,
-            format!("is larger than {LONGEST} bytes; shorten it"),
+            Message::new(format!("is larger than {LONGEST} bytes")).advise("shorten it"),
         ));
     }
     Ok(())

@@ -29,6 +29,7 @@ use crate::error::{ConfigError, refused};
 use crate::{ComponentPlace, parse};
 use files::{File, Folder};
 use listing::Tenants;
+use mz_sink_message::Message;
 use mz_sink_message::plural::counted;
 use schemars::{Schema, SchemaGenerator};
 use sink::SinkFile;
@@ -178,17 +179,17 @@ fn tenant_of<'a>(
 ) -> Result<&'a (Tenant, Arc<File>), ConfigError> {
     let of_tenant = format!("tenants/{}.toml", name.tenant);
     let message = match tenants.get(&name.tenant) {
-        None => format!(
-            "there is no tenant {:?}; the operator can add {of_tenant}",
-            name.tenant
-        ),
+        None => Message::new(format!("there is no tenant {:?}", name.tenant))
+            .advise(format!("the operator can add {of_tenant}")),
         // The error itself is reported for the tenant's file.
-        Some(None) => format!("{of_tenant} has an error; fix it first"),
-        Some(Some((tenant, _))) if before >= tenant.sinks => format!(
-            "the tenant is limited to {}; remove one, or have the operator raise `sinks` in \
-             {of_tenant}",
+        Some(None) => Message::new(format!("{of_tenant} has an error")).advise("fix it first"),
+        Some(Some((tenant, _))) if before >= tenant.sinks => Message::new(format!(
+            "the tenant is limited to {}",
             counted(tenant.sinks, "sink", "sinks")
-        ),
+        ))
+        .advise(format!(
+            "remove one, or have the operator raise `sinks` in {of_tenant}"
+        )),
         Some(Some(tenant)) => return Ok(tenant),
     };
     Err(refused(path, message))

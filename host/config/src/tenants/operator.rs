@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bytesize::{GIB, MIB};
+use mz_sink_message::Message;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
@@ -251,20 +252,20 @@ impl Tenant {
         tenant.digest = digest(&file.text);
         if let Some(CheckpointStore::File(_)) = tenant.checkpoint.store {
             return Err(file.refused(
-                "checkpoint.store would be one file shared by all sinks; remove it to give each \
-                 sink its own file",
+                Message::new("checkpoint.store would be one file shared by all sinks")
+                    .advise("remove it to give each sink its own file"),
             ));
         }
         if let Some(LedgerStore::File(_)) = tenant.ledger.store {
             return Err(file.refused(
-                "ledger.store would be one file shared by all sinks; remove it to give each sink \
-                 its own file",
+                Message::new("ledger.store would be one file shared by all sinks")
+                    .advise("remove it to give each sink its own file"),
             ));
         }
         if tenant.materialize.memory_budget.is_some() {
             return Err(file.invalid(
                 "materialize.memory_budget",
-                "applies to all tenants together; move it to serve.toml",
+                Message::new("applies to all tenants together").advise("move it to serve.toml"),
             ));
         }
         tenant.fits_places(file)?;

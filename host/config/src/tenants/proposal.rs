@@ -4,6 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use mz_sink_builtins::Builtin;
+use mz_sink_message::Message;
 
 use super::files::File;
 use super::sink::SinkFile;
@@ -30,7 +31,9 @@ impl Proposal {
         SinkFile::read(&file)?;
         Ok(Self {
             name: name.clone(),
-            table: text.parse().map_err(|error| file.refused(error))?,
+            table: text
+                .parse()
+                .map_err(|error| file.refused(Message::new(error)))?,
             file,
         })
     }

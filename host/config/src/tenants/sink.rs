@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use mz_sink_builtins::Builtin;
+use mz_sink_message::{Message, setting};
 use schemars::JsonSchema;
 
 use super::files::{File, file_inside, fingerprint, written};
@@ -113,7 +114,9 @@ impl SinkFile {
     pub fn read(file: &File) -> Result<Self, ConfigError> {
         parse::read(&file.text, &file.path).map_err(|error| match error {
             ConfigError::Field { field, .. } if OF_OPERATOR.split(' ').any(|key| key == field) => {
-                let message = "only the operator can set this, in the tenant's settings; remove it";
+                let message =
+                    Message::new("only the operator can set this, in the tenant's settings")
+                        .advise("remove it");
                 file.invalid(&field, message)
             }
             error => error,
@@ -243,8 +246,10 @@ impl SinkFile {
             if tenant.allow_queries {
                 return Ok(());
             }
-            let message = "is not allowed for this tenant; name a view in source.object, or ask \
-                           the operator to set allow_queries = true";
+            let message = Message::new("is not allowed for this tenant").advise_with(
+                "name a view in {}, or ask the operator to set allow_queries = true",
+                [setting("source.object")],
+            );
             return Err(own.invalid("source.query", message));
         }
         let views = self.source.views();
@@ -256,20 +261,20 @@ impl SinkFile {
             Some(_) => "source.object",
             None => "source.views",
         };
-        let message = format!(
-            "{} is not among the tenant's objects ({}); use a fully qualified name \
-             (database.schema.object), or ask the operator",
+        let message = Message::new(format!(
+            "{} is not among the tenant's objects ({})",
             mz_sink_message::names::quoted_if_bare(name),
             tenant.objects.join(", ")
-        );
+        ))
+        .advise("use a fully qualified name (database.schema.object), or ask the operator");
         Err(own.invalid(field, message))
     }
 
     /// The name of a component, which must be in a registry of the tenant.
     fn image(&self, name: &str, tenant: &Tenant, own: &File) -> Result<Image, ConfigError> {
-        let wrong = |message: String| own.invalid("component.image", message);
+        let wrong = |message: Message| own.invalid("component.image", message);
         if self.component.file.is_some() {
-            let message = "conflicts with component.file; keep one of them";
+            let message = Message::new("conflicts with component.file").advise("keep one of them");
             return Err(wrong(message.into()));
         }
         let image = Image::parse(name).map_err(wrong)?;
@@ -278,14 +283,16 @@ impl SinkFile {
             None => {
                 let granted = tenant.registries.values();
                 let granted: Vec<_> = granted.map(|registry| registry.url.as_str()).collect();
-                Err(wrong(format!(
-                    "is not in one of the tenant's registries ({}); use one of them, or ask the \
-                     operator",
-                    match granted.is_empty() {
-                        true => "none are configured".to_owned(),
-                        false => granted.join(", "),
-                    }
-                )))
+                Err(wrong(
+                    Message::new(format!(
+                        "is not in one of the tenant's registries ({})",
+                        match granted.is_empty() {
+                            true => "none are configured".to_owned(),
+                            false => granted.join(", "),
+                        }
+                    ))
+                    .advise("use one of them, or ask the operator"),
+                ))
             }
         }
     }
@@ -299,21 +306,28 @@ impl SinkFile {
         let folder = own.path.parent().unwrap_or(Path::new(""));
         let file = self.component.file.clone();
         let file = file.unwrap_or_else(|| format!("{}.wasm", own.name).into());
-        let wrong = |message: String| {
-            own.invalid("component.file", format!("{} {message}", file.display()))
+        let wrong = |message: Message| {
+            own.invalid(
+                "component.file",
+                message.after(format!("{} ", file.display())),
+            )
         };
         let path = folder.join(&file);
         // One message for every cause, so that it says nothing about the files of others.
         let about = file_inside(folder, &path).ok_or_else(|| {
-            let text = "is missing or unusable: it must be a file in the tenant's directory; put \
-                        the component there, or name another file";
+            let text =
+                Message::new("is missing or unusable: it must be a file in the tenant's directory")
+                    .advise("put the component there, or name another file");
             wrong(text.into())
         })?;
         if about.len() > most {
-            return Err(wrong(format!(
-                "has {} bytes, but `limits.component.size` allows {most}",
-                about.len()
-            )));
+            return Err(wrong(
+                format!(
+                    "has {} bytes, but `limits.component.size` allows {most}",
+                    about.len()
+                )
+                .into(),
+            ));
         }
         Ok((path, about))
     }

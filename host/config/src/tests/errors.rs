@@ -29,7 +29,7 @@ fn only_a_top_level_name_without_a_correction_is_an_unknown_section() {
         ("retry.table = 1", None),
     ] {
         let error = refusal(&format!("{VIEWS}{line}"));
-        assert_eq!(error.unknown_section(), expected, "{error}");
+        assert_eq!(error.unknown_section().as_deref(), expected, "{error}");
     }
 }
 

@@ -91,7 +91,10 @@ fn commands_passwords_and_existing_files_keep_their_meaning() {
 fn a_credential_in_the_settings_of_a_sink_points_to_secrets() {
     let config = load("sink.headers.authorization = 'Bearer ${TOKEN}'").unwrap();
     assert_eq!(config.sink["headers"]["authorization"], "Bearer hunter2");
-    let warning: String = config.warnings().collect();
+    let warning: String = config
+        .warnings()
+        .map(|warning| warning.to_string())
+        .collect();
     assert!(warning.contains("[secrets.NAME]") && !warning.contains("hunter2"));
 }
 

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use mz_sink_message::Message;
 use rustls::client::ResolvesClientCert;
 use rustls::crypto::ring::sign::any_supported_type;
 use rustls::pki_types::pem::PemObject as _;
@@ -81,13 +82,15 @@ impl ClientCertificate {
     pub fn from_settings(
         certificate: Option<&Path>,
         key: Option<&Path>,
-    ) -> Result<Option<Arc<Self>>, String> {
+    ) -> Result<Option<Arc<Self>>, Message> {
         match (certificate, key) {
             (None, None) => Ok(None),
-            (None, Some(_)) => Err("is missing; add it, or remove client_key_file".into()),
+            (None, Some(_)) => {
+                Err(Message::new("is missing").advise("add it, or remove client_key_file"))
+            }
             (Some(certificate), key) => Self::open(certificate, key.unwrap_or(certificate))
                 .map(|identity| Some(Arc::new(identity)))
-                .map_err(|error| error.to_string()),
+                .map_err(Message::new),
         }
     }
 }

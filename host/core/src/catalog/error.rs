@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use mz_sink_message::Message;
+
 use crate::server_error::ServerError;
 
 /// Why an object cannot be subscribed to.
@@ -25,7 +27,7 @@ pub enum CatalogError {
         found: String,
     },
     /// The configured query cannot be used as a source, for the given reason.
-    BadQuery(String),
+    BadQuery(Message),
     /// The server rejected the configured query.
     QueryRefused(ServerError),
     /// The configured query refers to an object or schema that does not exist.

@@ -65,7 +65,6 @@ impl CatalogError {
         self.unchecked_message().without_commands_in_text()
     }
 
-    #[allow(clippy::disallowed_methods, reason = "released `CatalogError`")]
     fn unchecked_message(&self) -> Message {
         let of_object = |problem: String| Message::new(problem).about("source.object");
         match self {
@@ -91,7 +90,7 @@ impl CatalogError {
                     "qualify it as database.schema.object, or put its schema on the role's search_path",
                 )
             }
-            Self::BadQuery(problem) => Message::parse(problem).after(" ").after_part(query()),
+            Self::BadQuery(problem) => problem.clone().after(" ").after_part(query()),
             Self::QueryRefused(error) => error.to_message("").about("source.query"),
             Self::UnknownInput(name) => Message::new(format!("there is no {name:?} in Materialize"))
                 .about("source.query")

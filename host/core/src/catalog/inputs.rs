@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use mz_sink_message::Message;
 use serde_json::json;
 use sha2::{Digest, Sha256};
 
@@ -202,11 +203,14 @@ impl ResolvedObject {
             && let mut inputs = self.named_inputs.iter()
             && let Some(input) = inputs.find(|input| !is_allowed(patterns, Some(&input.full_name)))
         {
-            return Err(CatalogError::BadQuery(format!(
-                "reads {}, which is not among the tenant's objects ({}); ask the operator",
-                input.name(),
-                patterns.join(", ")
-            )));
+            return Err(CatalogError::BadQuery(
+                Message::new(format!(
+                    "reads {}, which is not among the tenant's objects ({})",
+                    input.name(),
+                    patterns.join(", ")
+                ))
+                .advise("ask the operator"),
+            ));
         }
         Ok(self)
     }

@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use mz_sink_message::Message;
+
 use super::{CatalogError, LookUpResult, ResolvedObject, Table};
 use crate::declared::Declaration;
 use crate::statements::literals;
@@ -111,20 +113,24 @@ impl ObjectRef {
     /// Parses the reference. Refuses a malformed name, and SQL that is empty or could contain a
     /// second statement.
     pub fn parse(&self) -> Result<ObjectName, CatalogError> {
-        let refuse = |why: &str| Err(CatalogError::BadQuery(why.into()));
+        let refuse = |why: Message| Err(CatalogError::BadQuery(why));
         // Refuse NUL early. The wire protocol cannot carry it, so one name with a NUL would fail
         // the lookup of all the other names too.
         let (parts, query) = match self {
             Self::Named(name) if name.contains('\0') => (None, None),
             Self::Named(name) => (split_name(name), None),
-            Self::Query(sql) if sql.contains('\0') => return refuse("contains NUL; remove it"),
-            Self::Query(sql) if sql.is_empty() => return refuse("is empty; write one SELECT"),
+            Self::Query(sql) if sql.contains('\0') => {
+                return refuse(Message::new("contains NUL").advise("remove it"));
+            }
+            Self::Query(sql) if sql.is_empty() => {
+                return refuse(Message::new("is empty").advise("write one SELECT"));
+            }
             // Semicolons are refused even in strings and comments, so that this check does not
             // depend on how the server tokenizes the SQL.
             Self::Query(sql) if sql.contains(';') => {
                 return refuse(
-                    "has a semicolon before its end, but must be exactly one SELECT; in a string, \
-                     use chr(59)",
+                    Message::new("has a semicolon before its end, but must be exactly one SELECT")
+                        .advise("in a string, use chr(59)"),
                 );
             }
             Self::Query(sql) => (Some(Vec::new()), Some(sql.clone())),

@@ -11,6 +11,8 @@
 
 use std::collections::BTreeSet;
 
+use mz_sink_message::{Message, setting};
+
 use super::details::{Detail, column};
 use super::name::Candidate;
 use super::{CatalogError, Table};
@@ -192,9 +194,9 @@ fn check_unique(columns: &[(Column, String)]) -> Result<(), CatalogError> {
         .map(|(column, _)| &column.name)
         .find(|name| !seen.insert(*name))
     {
-        Some(name) => Err(CatalogError::BadQuery(format!(
-            "has two columns named {name:?}; rename one with AS"
-        ))),
+        Some(name) => Err(CatalogError::BadQuery(
+            Message::new(format!("has two columns named {name:?}")).advise("rename one with AS"),
+        )),
         None => Ok(()),
     }
 }
@@ -214,7 +216,8 @@ fn global_ids(plan: &str) -> Result<BTreeSet<String>, CatalogError> {
         Some(_) => "reads no object, according to its plan",
         None => "reads the system catalog, directly or through a function",
     };
-    Err(CatalogError::BadQuery(format!(
-        "{problem}; create a view of it, and set source.object"
+    Err(CatalogError::BadQuery(Message::new(problem).advise_with(
+        "create a view of it, and set {}",
+        [setting("source.object")],
     )))
 }

@@ -131,7 +131,7 @@ fn element_types_stay_unknown_only_if_the_server_can_never_report_them() {
                     code: code.map(Into::into),
                     message: String::new(),
                     detail: None,
-                    hint: None
+                    remedy: Vec::new()
                 }));
                 return batch.handle(&Table::default(), "cluster");
             }

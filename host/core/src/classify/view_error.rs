@@ -2,6 +2,8 @@
 //! messages can contain row values anywhere and without quotation marks, so only known phrases are
 //! kept.
 
+use mz_sink_message::{fill, text};
+
 use crate::server_error::ServerError;
 
 const CATEGORIES: [&str; 5] = [
@@ -111,12 +113,12 @@ pub fn redact(error: ServerError) -> ServerError {
     ServerError {
         message,
         detail: None,
-        hint: None,
+        remedy: Vec::new(),
         ..error
     }
 }
 
-/// If `error` comes from evaluating a view, adds a hint with the `SELECT` statements that show the
+/// If `error` comes from evaluating a view, adds a remedy with the `SELECT` statements that show the
 /// unredacted error. `relations` must already be quoted for SQL.
 pub fn add_hint(error: &mut ServerError, relations: impl IntoIterator<Item = impl AsRef<str>>) {
     let statement = |relation: &str| {
@@ -133,9 +135,10 @@ pub fn add_hint(error: &mut ServerError, relations: impl IntoIterator<Item = imp
         .collect();
     if is_view_error(error) && !statements.is_empty() {
         let statements = statements.join(" or ");
-        error.hint = Some(format!(
-            "run {statements} in Materialize to see the full error"
-        ));
+        error.remedy = fill(
+            "run {} in Materialize to see the full error",
+            [text(statements)],
+        );
     }
 }
 
@@ -187,7 +190,7 @@ mod tests {
                 code: Some(code.into()),
                 message: expand(message),
                 detail: Some("detail".into()),
-                hint: None,
+                remedy: Vec::new(),
             };
             assert_eq!(redact(error).to_string(), expand(expected));
         }

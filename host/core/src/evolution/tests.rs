@@ -409,7 +409,8 @@ fn the_warning_names_only_columns_that_the_switch_would_change() {
         assert_eq!(warning.is_some(), expected.is_some(), "{setting:?}");
         if let Some((warning, remedy)) = warning.zip(expected) {
             assert!(
-                warning.contains(r#"gets "doc", "ids" in"#) && warning.contains(remedy),
+                warning.to_string().contains(r#"gets "doc", "ids" in"#)
+                    && warning.to_string().contains(remedy),
                 "{warning}"
             );
         }

@@ -330,7 +330,7 @@ pub enum Notice {
         /// The object's name.
         object: String,
         /// The text of the warning.
-        warning: String,
+        warning: mz_sink_message::Message,
     },
     /// The object retains too little history, so the host keeps its history readable with an open
     /// transaction (a hold) while it runs.

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use mz_sink_message::Message;
+
 use crate::batch::{Failure, SinkError};
 use crate::catalog::CatalogError;
 use crate::checkpoint::CheckpointError;
@@ -58,7 +60,7 @@ pub enum SessionError {
     #[error(transparent)]
     Checkpoint(#[from] CheckpointError),
     /// The host's checkpoint store cannot be used.
-    CheckpointStore(String),
+    CheckpointStore(Message),
     /// The checkpoint has disappeared while a worker was running.
     CheckpointLost,
     /// The stored checkpoint is older than a checkpoint that this worker has already seen.
@@ -139,7 +141,7 @@ pub enum SessionError {
         cause: GapCause,
     },
     /// The ledger cannot be used. The message includes the remedy.
-    Ledger(String),
+    Ledger(Message),
     /// An event sink has no checkpoint, although its ledger shows that it has sent events.
     CheckpointMissing,
     /// The ledger at the given location belongs to another sink.
@@ -160,7 +162,7 @@ pub enum SessionError {
         earlier_flags: String,
     },
     /// The store of dead letters cannot be used, and a retry would not help.
-    DeadLetterStore(String),
+    DeadLetterStore(Message),
     /// A snapshot could delete rows that other writers have stored in the target.
     OtherRows(Box<mz_sink_message::Message>),
     /// The driver sent an event that is invalid in the session's current state.

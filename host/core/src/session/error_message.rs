@@ -22,9 +22,11 @@ fn server_message(summary: &str, error: &ServerError) -> Message {
     )
 }
 
-#[allow(clippy::disallowed_methods, reason = "a guest's text")]
 fn sink_message(summary: &str, FailedCall { call, failure }: &FailedCall) -> Message {
-    Message::from_guest(&failure.message).in_call(format!("{summary} in {call} ({})", failure.code))
+    failure
+        .message
+        .clone()
+        .in_call(format!("{summary} in {call} ({})", failure.code))
 }
 
 fn summary(class: ErrorClass) -> &'static str {
@@ -95,7 +97,6 @@ impl SessionError {
     }
 
     /// Returns the problem and its remedy.
-    #[allow(clippy::disallowed_methods, reason = "released `SessionError`")]
     pub fn message(&self) -> Message {
         match self {
             Self::Server { class, error } => message_with_remedy(*class, error),
@@ -111,7 +112,9 @@ impl SessionError {
             ))
             .advise("This is a bug in the server or in this program: please report it"),
             Self::Checkpoint(error) => error.message(),
-            Self::CheckpointStore(text) | Self::Ledger(text) | Self::DeadLetterStore(text) => Message::parse(text),
+            Self::CheckpointStore(message)
+            | Self::Ledger(message)
+            | Self::DeadLetterStore(message) => message.clone(),
             Self::CheckpointLost => Message::new(
                 "this sink's checkpoint disappeared from the target while it was running: it was \
                  deleted, or the sink was retired",
@@ -159,7 +162,7 @@ impl SessionError {
             Self::QuotaUsedUp { last, wait } => {
                 let minutes = wait.as_secs().div_ceil(60);
                 let hours = minutes / 60;
-let minutes = minutes % 60;
+                let minutes = minutes % 60;
                 last.message()
                     .append(format!(
                         ". The next request is allowed in {hours} h {minutes} min, so this run ends"

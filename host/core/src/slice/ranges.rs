@@ -181,7 +181,7 @@ impl Ranges {
 pub(crate) fn redact(error: &mut ServerError) {
     error.message = "a read by range failed (details omitted, because they can quote a key)".into();
     error.detail = None;
-    error.hint = None;
+    error.remedy.clear();
 }
 
 /// Plans [`Ranges`]. Run [`Self::statement`], pass its rows to [`Self::push`], and repeat while

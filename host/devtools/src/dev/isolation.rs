@@ -91,7 +91,7 @@ pub async fn claim(deployment: &Deployment, views: &[View]) -> Result<(), Failur
                  emulator with --target",
             ),
         };
-        Failure::usage_with("target", message)
+        Failure::usage("target", message)
     })
 }
 

@@ -17,6 +17,7 @@ use std::time::Duration;
 use mz_sink_core::batch::{BatchInfo, BatchRows, Failure, SinkError};
 use mz_sink_core::delivery::is_conflict;
 use mz_sink_core::renewal::{MAX_EXTENSION, closed, extension_of, holder_of, is_closed};
+use mz_sink_message::{Message, setting};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
@@ -482,8 +483,8 @@ fn has_effects(info: &BatchInfo) -> bool {
 fn expired() -> SinkError {
     SinkError::Trapped(Failure {
         code: "lease-expired".into(),
-        message: "the sink was stopped because its lease was not renewed in time; check that checkpoint.store \
-                  responds".into(),
+        message: Message::new("the sink was stopped because its lease was not renewed in time")
+            .advise_with("check that {} responds", [setting("checkpoint.store")]),
         retry_after_ms: None,
     })
 }

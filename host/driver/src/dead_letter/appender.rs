@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use mz_sink_core::dead_letter::index::{self, Index};
 use mz_sink_core::duplicates::ResolvedViolations;
+use mz_sink_message::{Message, quoted_setting, text};
 
 use super::file::{self, LetterFileError};
 
@@ -69,11 +70,18 @@ impl Appender {
             self.index.live_bytes_with_all(&entries)
         };
         if length > limit {
-            return Err(io::Error::other(format!(
-                "{} would grow to {length} bytes, but `limits.dead_letter_file` allows {limit}; \
-                 remove entries with `mz-wasm-sink dlq`, or raise the limit",
-                self.path.display(),
-            )));
+            return Err(io::Error::other(
+                Message::with(
+                    "{} would grow to {} bytes, but {} allows {}",
+                    [
+                        text(self.path.display()),
+                        text(length),
+                        quoted_setting("limits.dead_letter_file"),
+                        text(limit),
+                    ],
+                )
+                .advise("remove entries with `mz-wasm-sink dlq`, or raise the limit"),
+            ));
         }
         self.write(lines)
     }

@@ -10,7 +10,6 @@ use super::{Delivery, RowOrigin};
 use crate::batch::{BatchReader, lost, select};
 use crate::ledger::{Error, Ledger};
 use crate::sink::Sink;
-use crate::writer::NO_LEDGER;
 
 /// The number of rows that are looked up together.
 const LOOKUP_ROWS: u64 = 1 << 17;
@@ -91,7 +90,7 @@ impl<S: Sink> Delivery<'_, S> {
         let Some(tag) = tag else {
             let is_refused = self.ledger.take().is_some() && has_rows && mode.shares_target();
             return if is_refused {
-                Err(Error::Outdated(NO_LEDGER))
+                Err(Error::Unavailable)
             } else {
                 Ok(())
             };

@@ -43,7 +43,7 @@ impl<S: Sink> Delivery<'_, S> {
     /// Maps a ledger error, which occurred before the batch could commit, to a retry, a restart or a
     /// failure.
     pub(super) async fn recover(&mut self, plan: &Plan, error: Error) -> WriteError {
-        let retry = retryable(error.to_string());
+        let retry = retryable(error.message());
         let ledger = self.ledger.as_deref_mut();
         match ledger.map_or(Recovery::Retry, |ledger| ledger.recover(plan, error)) {
             Recovery::Retry => retry.into(),

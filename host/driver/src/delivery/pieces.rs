@@ -469,7 +469,7 @@ fn temporary_failure(sent: &Result<(), Error>) -> Option<&str> {
 fn not_kept(error: PullError) -> SinkError {
     SinkError::Limit(Failure {
         code: "dead-letter".into(),
-        message: error.to_string(),
+        message: error.into(),
         retry_after_ms: None,
     })
 }

@@ -47,6 +47,7 @@ use mz_sink_core::owner::Stamp;
 use mz_sink_core::recovery::{Keyword, SinkSpec};
 use mz_sink_core::session::{SessionConfig, Write};
 use mz_sink_core::types::{Envelope, Timestamp};
+use mz_sink_message::{Message, command};
 
 pub use memory::MemoryLedger;
 pub use options::{LedgerOptions, ReadDeadLetters};
@@ -66,24 +67,43 @@ use rejections::Rejections;
 pub(crate) enum Error {
     #[error("the sink failed")]
     Sink(SinkError),
-    #[error(transparent)]
+    #[error("{}", self.message())]
     Store(#[from] StoreError),
     #[error("another worker has taken over the ledger")]
     Displaced,
-    #[error("the ledger would exceed ledger.max_size ({0} bytes); raise that setting")]
+    #[error("{}", self.message())]
     Full(u64),
     /// The ledger is not in the state that the session assumed, so the session must inspect it
     /// again.
     #[error("{0}")]
     Outdated(&'static str),
-    #[error("cannot resync, because {0}")]
-    CannotResync(String),
+    /// A command must record its rows in a ledger that it cannot open.
+    #[error("{}", self.message())]
+    Unavailable,
+    #[error("{}", self.message())]
+    CannotResync(Message),
     #[error("the difference could not be spilled to disk: {0}")]
     Spill(String),
     #[error("the ledger cannot be updated, because the dead letters cannot be read: {0}")]
     DeadLetters(String),
     #[error("the next checkpoint must record that a put was refused")]
     PutRefused,
+}
+
+impl Error {
+    /// Returns the problem and its remedy.
+    pub fn message(&self) -> Message {
+        match self {
+            Self::Store(error) => error.message(),
+            Self::Full(value) => Message::new(format!(
+                "the ledger would exceed ledger.max_size ({value} bytes)"
+            ))
+            .advise("raise that setting"),
+            Self::CannotResync(why) => why.clone().after("cannot resync, because "),
+            Self::Unavailable => crate::writer::no_ledger(),
+            other => Message::new(other),
+        }
+    }
 }
 
 const MISMATCHED: Error = Error::Outdated("the ledger no longer matches the checkpoint");
@@ -155,7 +175,7 @@ pub(crate) struct Ledger {
     /// The events of the current replay that are the last changes of their keys.
     replayed: Vec<Replayed>,
     /// The reason why the ledger was disabled for this worker, if it was.
-    unavailable: Option<String>,
+    unavailable: Option<Message>,
 }
 
 impl Ledger {
@@ -330,7 +350,7 @@ impl Ledger {
     /// Forgets the pending batch after `error`, and decides how to continue.
     pub(crate) fn recover(&mut self, plan: &Plan, error: Error) -> Recovery {
         self.pending = None;
-        let message = error.to_string();
+        let message = error.message();
         // An event sink, or a sink with a shared target, needs its ledger to recover when the
         // view's history has a gap. Such a sink fails instead of dropping the ledger.
         let must_keep =
@@ -339,11 +359,12 @@ impl Ledger {
             Error::Displaced => return Recovery::RetryIfOwner,
             Error::Sink(_) | Error::Store(StoreError::Transient(_)) => Recovery::Retry,
             Error::Spill(why) => Recovery::Report(Report::SpillFailed(why)),
-            Error::Outdated(_) => Recovery::Report(Report::Restart(message)),
+            Error::Outdated(_) | Error::Unavailable => Recovery::Report(Report::Restart(message)),
             Error::CannotResync(_) if must_keep => {
-                let advice =
-                    "To continue by resending every row instead, run `mz-wasm-sink resnapshot`";
-                Recovery::Report(Report::Failed(format!("{message}. {advice}")))
+                Recovery::Report(Report::Failed(message.advise_with(
+                    "To continue by resending every row instead, run {}",
+                    [command("resnapshot")],
+                )))
             }
             Error::Store(StoreError::Corrupt) | Error::CannotResync(_) => {
                 return Recovery::ClearAndReport(Report::Restart(message));
@@ -369,7 +390,7 @@ impl Ledger {
     }
 }
 
-pub(crate) fn retryable(message: String) -> SinkError {
+pub(crate) fn retryable(message: Message) -> SinkError {
     SinkError::Retryable(Failure {
         code: "ledger".into(),
         message,

@@ -369,10 +369,13 @@ impl Ledger {
                     } else {
                         "key columns"
                     };
-                    return Err(Error::CannotResync(format!(
-                        "the {columns} of {:?} differ from those in the ledger",
-                        view.name
-                    )));
+                    return Err(Error::CannotResync(
+                        format!(
+                            "the {columns} of {:?} differ from those in the ledger",
+                            view.name
+                        )
+                        .into(),
+                    ));
                 }
             };
             let compared = match plan.selections.get(&index) {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use mz_sink_core::chunk::Chunk;
 use mz_sink_core::release::{CHUNK_BYTES, Segment, SegmentId};
+use mz_sink_message::Message;
 
 use super::Error;
 use crate::disk::blocking;
@@ -63,7 +64,7 @@ impl Spool {
         self.bytes += segment.bytes as u64;
         if self.bytes > self.max_bytes {
             return Err(Error::CannotResync(
-                "the difference exceeds buffer.spill; raise that setting".into(),
+                Message::new("the difference exceeds buffer.spill").advise("raise that setting"),
             ));
         }
         if self.bytes <= self.max_memory {

@@ -3,6 +3,8 @@
 use std::ops::Range;
 use std::pin::Pin;
 
+use mz_sink_message::Message;
+
 /// The result of a store operation.
 pub type StoreFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, StoreError>> + Send + 'a>>;
 
@@ -12,13 +14,23 @@ pub type StoreFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, StoreError>>
 pub enum StoreError {
     /// A temporary failure, which can be retried. A failed update may still have been applied.
     #[error("{0}")]
-    Transient(String),
+    Transient(Message),
     /// The store's content is damaged. [`LedgerStore::remove`] makes it usable again.
     #[error("the ledger is corrupt")]
     Corrupt,
     /// A retry cannot help. The message says what to do.
     #[error("{0}")]
-    Unusable(String),
+    Unusable(Message),
+}
+
+impl StoreError {
+    /// Returns the problem and its remedy.
+    pub fn message(&self) -> Message {
+        match self {
+            Self::Transient(message) | Self::Unusable(message) => message.clone(),
+            Self::Corrupt => Message::new(self),
+        }
+    }
 }
 
 /// A serialized manifest with its version.

@@ -163,7 +163,7 @@ mod tests {
     fn a_crash_loop_does_not_push_out_earlier_events() {
         let progress = Progress::default();
         progress.record_activity(Activity::Paused);
-        progress.mention("connection", "a message");
+        progress.mention("connection", "a message".into());
         for _ in 0..100 {
             progress.record_event("started", "Started");
             progress.record_activity(Activity::Restarting);

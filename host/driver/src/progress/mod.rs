@@ -21,7 +21,6 @@ use mz_sink_core::session::{Notice, Outcome};
 use mz_sink_core::types::CLOSED;
 use mz_sink_health::{Activity, Observation};
 use mz_sink_message::Message;
-use mz_sink_message::excerpt::{MAX_MESSAGE, excerpt};
 use tokio::time::Instant;
 
 pub use course::LastError;
@@ -288,16 +287,7 @@ impl Progress {
 
     /// Records an error that occurred outside of a worker, such as an invalid edit to a file. It
     /// becomes the last error, but a running worker does not count as failing.
-    #[allow(clippy::disallowed_methods, reason = "a released adapter")]
-    pub fn mention(&self, code: &str, text: &str) {
-        self.mention_message(
-            code,
-            Message::from_server(code, &excerpt(text, MAX_MESSAGE)),
-        );
-    }
-
-    /// Like [`Self::mention`], but takes a structured message.
-    pub fn mention_message(&self, code: &str, message: Message) {
+    pub fn mention(&self, code: &str, message: Message) {
         lock(&self.state).set_last_error(code, message, Instant::now());
     }
 

@@ -78,7 +78,7 @@ async fn a_throttled_load_is_stuck_only_once_it_stops_advancing() {
     let after = async |code: &str, wait| {
         let failure = Failure {
             code: code.into(),
-            message: String::new(),
+            message: "".into(),
             retry_after_ms: None,
         };
         progress.told(&Notice::Retrying {

@@ -130,7 +130,7 @@ fn events(log: &Log, keeps: bool) -> Events {
 
 fn refused(result: Result<impl std::fmt::Debug, SinkError>) -> String {
     match result {
-        Err(SinkError::Store(text)) => text,
+        Err(SinkError::Store(message)) => message.to_string(),
         other => panic!("not refused: {other:?}"),
     }
 }

@@ -144,7 +144,7 @@ impl CheckpointStore for Fake {
         state.operations += 1;
         let lost = SinkError::Unknown(Failure {
             code: "lost".into(),
-            message: String::new(),
+            message: "".into(),
             retry_after_ms: None,
         });
         if std::mem::take(&mut state.loses_commit) {

@@ -111,7 +111,7 @@ fn lost() -> ServerError {
         code: None,
         message: "the connection is closed".into(),
         detail: None,
-        hint: None,
+        remedy: Vec::new(),
     }
 }
 

@@ -161,9 +161,9 @@ pub(crate) fn adapt(
             .map(Ok)
             .map_err(|problem| {
                 let name = &scenario.name;
-                Unusable::Selection(format!(
-                    "the scenario {name} does not fit the sink: {problem}"
-                ))
+                Unusable::Selection(
+                    format!("the scenario {name} does not fit the sink: {problem}").into(),
+                )
             })
     };
     scenarios.iter().map(adapt).collect()

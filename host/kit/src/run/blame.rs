@@ -2,6 +2,7 @@
 
 use mz_sink_core::batch::Failure;
 use mz_sink_core::session::{FailedCall, SessionError};
+use mz_sink_message::Message;
 use mz_sink_sandbox::Hazard;
 
 use super::{Problem, Run, Target};
@@ -51,7 +52,7 @@ impl<T: Target> Run<'_, T> {
         // After a fault, the sink is to blame, because the scenario has already passed without one.
         if self.has_no_faults && is_of_scenario(&error) && !self.record.log().has_other_checkpoint {
             let name = &self.scenario.name;
-            return Problem::Unusable(format!("the scenario {name} cannot be run: {error}"));
+            return Problem::Unusable(format!("the scenario {name} cannot be run: {error}").into());
         }
         match crash(&error) {
             Some(failure) => self.crashed(failure.clone()),
@@ -70,25 +71,25 @@ impl<T: Target> Run<'_, T> {
     /// Returns `Unusable` if a missing grant or an unreachable target has stopped the sink. `error`
     /// is the sink's own message.
     pub(super) fn unusable(&self, error: Option<&str>) -> Option<Problem> {
-        let is_told = |denial: &String| {
-            let beginning: String = denial.chars().take(BEGINNING).collect();
+        let is_told = |denial: &Message| {
+            let beginning: String = denial.to_string().chars().take(BEGINNING).collect();
             error.is_some_and(|error| error.contains(&beginning))
         };
         let denial = self.record.log().denial.clone();
         if let Some(denial) = denial.filter(is_told) {
-            let advice = match self.target.is_new(&self.place) {
-                true => ". Without `--target`, also add it to [test.emulate]",
-                false => "",
-            };
-            let text =
-                format!("the sink needs a permission that it was not granted: {denial}{advice}");
-            return Some(Problem::Unusable(text));
+            let mut message = denial.after("the sink needs a permission that it was not granted: ");
+            if self.target.is_new(&self.place) {
+                message = message.advise("Without `--target`, also add it to [test.emulate]");
+            }
+            return Some(Problem::Unusable(message));
         }
         let outage = self.record.outage()?;
-        Some(Problem::Unusable(format!(
-            "the target cannot be reached: {outage}. Start it, or correct its address in the \
-             configuration; `--target` replaces it with an in-memory emulator"
-        )))
+        Some(Problem::Unusable(
+            Message::new(format!("the target cannot be reached: {outage}")).advise(
+                "Start it, or correct its address in the configuration; `--target` replaces it \
+                 with an in-memory emulator",
+            ),
+        ))
     }
 }
 

@@ -9,6 +9,7 @@ use mz_sink_core::types::{Guarantee, View};
 use mz_sink_driver::{
     ReadBack as _, Sink as _, Verified, VerifyFailure, VerifyLimits, VerifyOptions, VerifyProgress,
 };
+use mz_sink_message::{Message, Part, fill};
 use mz_sink_sandbox::Hazard;
 
 use super::{Problem, Run, Target, When};
@@ -205,19 +206,25 @@ impl<T: Target> Run<'_, T> {
     pub(super) async fn is_free(&mut self) -> Result<(), Problem> {
         let views = self.views().await?;
         let prepared = self.target.prepare(&self.place, &views).await;
-        prepared.map_err(Problem::Unusable)?;
+        prepared.map_err(|reason| Problem::Unusable(reason.into()))?;
         if self.target.is_new(&self.place) {
             return Ok(());
         }
         let mut sink = self.instance(None)?;
         let stored = sink.open(&views).await;
-        let stored = stored.map_err(|error| self.first_check_failed("`open`", &error, ""))?;
+        let stored =
+            stored.map_err(|error| self.first_check_failed("`open`", &error, Vec::new()))?;
         let taken = |what: String| {
-            Problem::Unusable(format!(
-                "the target is in use: {what}. This run wrote nothing to it. Give each run its \
-                 own location, with {{{{run}}}} in a setting of [test.sink]. Or let the test \
-                 remove what a run has written: export `retirement`, or set `test.clean`"
-            ))
+            Problem::Unusable(
+                Message::new(format!(
+                    "the target is in use: {what}. This run wrote nothing to it"
+                ))
+                .advise(
+                    "Give each run its own location, with {{run}} in a setting of [test.sink]. \
+                     Or let the test remove what a run has written: export `retirement`, or set \
+                     `test.clean`",
+                ),
+            )
         };
         if stored.is_some() {
             return Err(taken("it already has a checkpoint".into()));
@@ -230,8 +237,10 @@ impl<T: Target> Run<'_, T> {
                     } else {
                         "`read-back`"
                     };
-                    let advice =
-                        ". It must return an empty page while the view's table does not exist";
+                    let advice = fill(
+                        "It must return an empty page while the view's table does not exist",
+                        [],
+                    );
                     self.first_check_failed(call, &error, advice)
                 })?;
                 // Without read-back, the kit cannot tell whether the place holds somebody else's
@@ -248,7 +257,7 @@ impl<T: Target> Run<'_, T> {
     }
 
     /// Explains a failure before the first write, for which no trace is shown.
-    fn first_check_failed(&self, call: &str, error: &SinkError, advice: &str) -> Problem {
+    fn first_check_failed(&self, call: &str, error: &SinkError, remedy: Vec<Part>) -> Problem {
         let error = told(error, &self.config.sink_id);
         if let Some(problem) = self.unusable(Some(&error)) {
             return problem;
@@ -267,7 +276,8 @@ impl<T: Target> Run<'_, T> {
         } else {
             exception.join(" ")
         };
-        Problem::Unusable(format!("{text}: {cause}{advice}"))
+        let message = Message::new(format!("{text}: {cause}"));
+        Problem::Unusable(message.advise_parts(remedy))
     }
 
     /// The views as the sink gets them.
@@ -294,10 +304,11 @@ impl<T: Target> Run<'_, T> {
 /// The problem when neither the sink nor `test.read` can read the target.
 fn unreadable() -> Problem {
     Problem::Unusable(
-        "the sink cannot read its target back, so the test could not verify anything; export \
-         `read-back` (in the short form, add `list` too), or set `test.read` to a command that \
-         prints the rows of a view"
-            .into(),
+        Message::new("the sink cannot read its target back, so the test could not verify anything")
+            .advise(
+                "export `read-back` (in the short form, add `list` too), or set `test.read` to a \
+                 command that prints the rows of a view",
+            ),
     )
 }
 

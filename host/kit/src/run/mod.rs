@@ -282,7 +282,7 @@ impl<'a, T: Target> Run<'a, T> {
             _ => Keeper::Sink,
         };
         let sink = Watched {
-            sink: sink.map_err(Problem::Unusable)?,
+            sink: sink.map_err(|reason| Problem::Unusable(reason.into()))?,
             tap,
             sink_id: self.config.sink_id.clone(),
             views: Vec::new(),

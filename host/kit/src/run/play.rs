@@ -74,7 +74,7 @@ pub(crate) async fn play<T: Target>(
     let mut traceback = Vec::new();
     let mut leftover = None;
     let problem = match target.place(run).await {
-        Err(reason) => Err(Problem::Unusable(reason)),
+        Err(reason) => Err(Problem::Unusable(reason.into())),
         Ok(place) => {
             let mut run = Run::new(target, place, scenario, record.clone(), strikes);
             let result = run.whole().await;

@@ -79,7 +79,7 @@ impl<T: Target> Run<'_, T> {
             input.push((view, records.collect()));
         }
         let created = self.target.seed(&self.place, &input).await;
-        created.map_err(Problem::Unusable)?;
+        created.map_err(|reason| Problem::Unusable(reason.into()))?;
         let listed = self.listed_markers().await?;
         if listed.is_empty() && !seeded.is_empty() {
             self.notes.push(NOT_LISTED.into());

@@ -248,7 +248,9 @@ impl Controller {
             self.observe();
             self
         });
-        let mut controller = pass.await.map_err(|e| Failure::failed("panicked", e))?;
+        let mut controller = pass
+            .await
+            .map_err(|e| Failure::failed("panicked", e.to_string()))?;
         // In a large cluster, this keeps planning below a fifth of a core.
         let pause = TICK.max(4 * started.elapsed());
         controller.receive(events, pause).await;

@@ -1,12 +1,10 @@
-//! Decides which commands in an error string are accepted as suggestions to the operator.
+//! The commands that a message can advise, and those of them that a guest may advise.
 //!
-//! A command is accepted only if its name and all its options are known, and its arguments are
-//! quoted for a shell. So untrusted text cannot put anything else on a command line that the
-//! operator may paste. A command of this program that its author may not advise becomes a
-//! quotation.
+//! A guest's command is accepted only if its name and all its options are known, and its arguments
+//! are quoted for a shell. So a guest cannot put anything else on a command line of this program
+//! that the operator may paste.
 
-use super::quotation::{ends_in_quotation, quotation};
-use super::{Part, shell_word};
+use super::{Part, shell_word, text};
 
 /// The start of every command line of this program.
 pub const PROGRAM: &str = "mz-wasm-sink ";
@@ -50,8 +48,8 @@ const RESERVED: [&str; 8] = [
     "rollback",
 ];
 
-/// Subcommands that any message may mention without arguments, whoever wrote it. They stay plain
-/// text, because rendering need not add arguments to select a sink.
+/// Subcommands that a guest may mention without arguments. They stay plain text, because rendering
+/// need not add arguments to select a sink.
 const MENTIONS: [&str; 12] = [
     "build",
     "dev",
@@ -66,15 +64,6 @@ const MENTIONS: [&str; 12] = [
     "tail",
     "test",
 ];
-
-/// The source of an error string, which determines the commands that the string may suggest.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Author {
-    Guest,
-    /// A `serve` process. Its commands include the sink's name, and it may relay a guest's text.
-    Server,
-    Host,
-}
 
 /// Splits `line` into unquoted words. Returns `None` unless each word is preceded by a space and
 /// quoted exactly as [`shell_word`] would quote it.
@@ -101,17 +90,13 @@ fn split_name(line: &str) -> Option<(&'static str, &str)> {
     })
 }
 
-fn are_known_options(name: &str, words: &[String], author: Author) -> bool {
-    let mut words = words.iter().map(String::as_str).peekable();
-    if author == Author::Server {
-        words.next_if(|word| word.contains(['/', '.']) && word.starts_with(char::is_alphanumeric));
-    }
+fn are_known_options(name: &str, words: &[String]) -> bool {
+    let mut words = words.iter().map(String::as_str);
     while let Some(word) = words.next() {
         let is_known = match (name, word) {
             ("resnapshot" | "verify", "--view") => {
                 words.next().is_some_and(|view| !view.starts_with('-'))
             }
-            ("resnapshot", "--accept-environment") => author == Author::Host,
             ("status", "--failure" | "--rows" | "--json")
             | ("verify", "--repair")
             | ("dlq replay", "--all" | "--dry-run") => true,
@@ -124,82 +109,33 @@ fn are_known_options(name: &str, words: &[String], author: Author) -> bool {
     true
 }
 
-/// Parses `code`, the text between two backticks, as a command. Returns `None` if it is not a known
-/// command, or if `author` may not suggest it.
-pub(super) fn accepted(code: &str, author: Author) -> Option<Part> {
-    let full = code.strip_prefix(PROGRAM);
-    let (name, arguments) = split_name(full.unwrap_or(code))?;
-    // Only the host may suggest a `RESERVED` command, and there are two exceptions even then. A
-    // `retire` command may refer to another sink. A command without the program's name may come
-    // from guest text that is embedded in the host's message.
-    let may_be_reserved = author == Author::Host && full.is_some() && name != "retire";
-    let is_allowed = may_be_reserved || !RESERVED.contains(&name);
-    (is_allowed && are_known_options(name, &shell_words(arguments)?, author)).then(|| {
-        Part::Command {
-            name,
-            arguments: arguments.into(),
-            is_short: full.is_none(),
-        }
+/// Returns the part for `line`, a command line without the program's name. Returns `None` if a
+/// guest may not advise the command.
+pub(super) fn advised_by_guest(line: &str) -> Option<Part> {
+    if MENTIONS.contains(&line) {
+        return Some(text(format!("`{PROGRAM}{line}`")));
+    }
+    let (name, arguments) = split_name(line)?;
+    if RESERVED.contains(&name) || !are_known_options(name, &shell_words(arguments)?) {
+        return None;
+    }
+    Some(Part::Command {
+        name,
+        arguments: arguments.into(),
+        is_short: false,
     })
 }
 
-fn must_quote(code: &str, author: Author) -> bool {
-    let full = code.strip_prefix(PROGRAM);
-    let line = full.unwrap_or(code);
-    if full.is_none() && split_name(line).is_none() {
-        return code.contains(PROGRAM);
-    }
-    if accepted(code, author).is_some() || MENTIONS.contains(&line) {
-        return false;
-    }
-    let is_harmless = shell_words(&format!(" {line}"))
-        .is_some_and(|words| !words.iter().any(|word| word == "--yes" || word == "-y"));
-    !is_harmless || (full.is_some() && author != Author::Host)
-}
-
-/// Wraps each command that `author` may not suggest in a [`quotation`]. These commands then stay
-/// inert even if the result is parsed again as the host's own text.
-pub(super) fn quote_refused(text: &str, author: Author) -> String {
-    let mut result = String::new();
-    let mut rest = text;
-    while let Some((before, after)) = rest.split_once('`') {
-        let (code, next) = after.split_once('`').unwrap_or((after, ""));
-        // Check the text outside backticks too, because a stray backtick can make a command appear
-        // to be outside its code span.
-        push_checked(&mut result, before, author);
-        let is_truncated = code.len() == after.len() && code.contains(PROGRAM);
-        if is_truncated || must_quote(code, author) {
-            result += &quotation(code);
-        } else {
-            result += &rest[before.len()..rest.len() - next.len()];
+/// Returns whether `text` has a command of this program, apart from the harmless [`MENTIONS`].
+pub(super) fn has_command(text: &str) -> bool {
+    text.split(PROGRAM).skip(1).any(|rest| {
+        let line = rest.split('`').next().unwrap_or(rest);
+        if line.len() < rest.len() && MENTIONS.contains(&line) {
+            return false;
         }
-        rest = next;
-    }
-    push_checked(&mut result, rest, author);
-    result
-}
-
-/// Appends `text`, which is outside backticks, to `result`. If `text` contains a command that
-/// `author` may not suggest, everything from the start of that command becomes a quotation, because
-/// its end is unknown.
-fn push_checked(result: &mut String, text: &str, author: Author) {
-    let is_command = |&start: &usize| {
-        let word = text[start + PROGRAM.len()..]
-            .split(' ')
-            .next()
-            .unwrap_or_default();
-        let is_known = COMMANDS
-            .iter()
-            .any(|(name, ..)| name.split(' ').next() == Some(word));
-        (start == 0 && result.ends_with('`'))
-            || (author != Author::Host && (is_known || MENTIONS.contains(&word)))
-    };
-    let starts = text.match_indices(PROGRAM).map(|(start, _)| start);
-    match starts
-        .filter(is_command)
-        .find(|&start| !ends_in_quotation(&text[..start]))
-    {
-        Some(start) => result.extend([&text[..start], &quotation(&text[start..])]),
-        None => result.push_str(text),
-    }
+        // The program's name also occurs in prose, and in the comments that sinks put on tables.
+        let word = line.split(' ').next().unwrap_or(line);
+        let mut names = COMMANDS.iter().map(|(name, ..)| *name).chain(MENTIONS);
+        word.starts_with('-') || names.any(|name| name.split(' ').next() == Some(word))
+    })
 }

@@ -1,8 +1,8 @@
 //! Renders a [`Message`] in the terms of its reader, the [`Audience`].
 
 use super::commands::COMMANDS;
-use super::parse::{SENTENCE, clause_starts, follows_statement, without_capital};
-use super::{Message, Part};
+use super::layout::without_separator;
+use super::{Content, Message, Part};
 
 /// How the user who reads a message configures the sink.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -62,10 +62,6 @@ const ALIASES: [(&str, Option<&str>, Option<&str>); 9] = [
     ("source.up_to", None, Some("the end")),
 ];
 
-/// The preferred maximum length of a message's summary, in bytes. If the first clause is longer,
-/// the summary ends at a colon within that clause, if there is a suitable one.
-const SUMMARY_WIDTH: usize = 80;
-
 fn is_operator_setting(setting: &str) -> bool {
     !TENANT_SECTIONS.contains(&setting.split('.').next().unwrap_or(setting))
 }
@@ -113,8 +109,7 @@ impl Audience {
             };
             (sink, if is_remote { self.server.as_str() } else { "" })
         });
-        // A command that comes from a server already has the sink's name, which must not be
-        // repeated.
+        // The arguments may already begin with the sink's name, which must not be repeated.
         let rest = arguments.strip_prefix(sink);
         let rest = rest.filter(|rest| rest.is_empty() || rest.starts_with(' '));
         let arguments = rest.unwrap_or(arguments);
@@ -141,7 +136,7 @@ impl Audience {
         }
     }
 
-    fn render(&self, parts: &[Part]) -> String {
+    pub(super) fn render(&self, parts: &[Part]) -> String {
         let rendered = parts.iter().map(|part| match part {
             Part::Text(text) | Part::Restart(text) => text.clone(),
             Part::Subject(_) if self.form == Form::Library => String::new(),
@@ -193,23 +188,6 @@ impl Audience {
     }
 }
 
-/// A message split into a summary, details and help, like rustc's errors.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Layout {
-    /// What is wrong, in one clause.
-    pub summary: String,
-    /// The rest of the explanation.
-    pub details: Vec<String>,
-    /// The next step, if one is known.
-    pub help: Option<String>,
-}
-
-pub(super) fn without_separator(clause: &str) -> &str {
-    let mut separators = ["; ", ". ", ": "].into_iter();
-    let stripped = separators.find_map(|separator| clause.strip_suffix(separator));
-    stripped.unwrap_or(clause)
-}
-
 impl Message {
     /// Renders the message's settings as text for `audience`, but keeps its commands as typed
     /// parts. This lets a server render the settings, since it knows how its sinks are configured.
@@ -221,54 +199,37 @@ impl Message {
             Part::Command { .. } | Part::Restart(_) => part.clone(),
             _ => Part::Text(audience.render(std::slice::from_ref(part))),
         };
-        let applicable = audience.applicable(&self.remedy);
-        let mut message = Self {
-            call: self.call.clone(),
-            problem: self.problem.iter().map(worded).collect(),
+        let applicable = audience.applicable(&self.0.remedy);
+        let mut message = Content {
+            call: self.0.call.clone(),
+            problem: self.0.problem.iter().map(worded).collect(),
             remedy: applicable.iter().map(worded).collect(),
         };
         let note = audience.operator_note(applicable);
         let last = message.remedy.last_mut().or(message.problem.last_mut());
         if let Some(Part::Text(last)) = last
-            && (note.is_some() || applicable.len() < self.remedy.len())
+            && (note.is_some() || applicable.len() < self.0.remedy.len())
         {
             last.truncate(without_separator(last).trim_end_matches('.').len());
         }
         message.remedy.extend(note.map(Part::Text));
-        message
+        Self(message.into())
     }
 
     /// Renders the problem and the remedy as one string.
     pub fn text(&self, audience: &Audience) -> String {
         let worded = self.with_settings_for(audience);
-        let call = self.call.iter().flat_map(|call| [call.as_str(), ": "]);
+        let call = self.0.call.iter().flat_map(|call| [call.as_str(), ": "]);
         String::from_iter(call)
-            + &audience.render(&worded.problem)
-            + &audience.render(&worded.remedy)
+            + &audience.render(&worded.0.problem)
+            + &audience.render(&worded.0.remedy)
     }
 
-    /// Splits the message for display. The caller must escape control characters.
-    pub fn layout(&self, audience: &Audience) -> Layout {
-        let problem = audience.render(&self.problem);
-        let first_clause = clause_starts(&problem, SENTENCE).first().copied();
-        let mut end = first_clause.unwrap_or(problem.len());
-        if end > SUMMARY_WIDTH {
-            let mut colons = clause_starts(&problem[..end], &[": "]).into_iter();
-            let colon = colons.find(|&start| follows_statement(&problem, start));
-            end = colon.unwrap_or(end);
-        }
-        let (summary, detail) = problem.split_at(end);
-        let details = [
-            without_separator(detail),
-            self.call.as_deref().unwrap_or(""),
-        ];
-        let details = details.into_iter().filter(|detail| !detail.is_empty());
-        let remedy = audience.render(&self.with_settings_for(audience).remedy);
-        let remedy = without_separator(remedy.strip_prefix("hint: ").unwrap_or(&remedy));
-        Layout {
-            summary: without_separator(summary).into(),
-            details: details.map(String::from).collect(),
-            help: (!remedy.is_empty()).then(|| without_capital(remedy)),
-        }
+    /// Renders the problem and the remedy as two strings.
+    pub fn problem_and_remedy(&self, audience: &Audience) -> (String, Option<String>) {
+        let worded = self.with_settings_for(audience);
+        let remedy = audience.render(worded.remedy());
+        let problem = worded.without_remedy().text(audience);
+        (problem, (!remedy.is_empty()).then_some(remedy))
     }
 }

@@ -1,5 +1,3 @@
-#![allow(clippy::disallowed_methods)]
-
 use proptest::prelude::*;
 
 use super::*;
@@ -12,50 +10,85 @@ fn lines(message: &Message, audience: &Audience) -> String {
 }
 
 #[test]
-fn text_is_split_into_summary_detail_and_help() {
-    for (text, expected) in [
-        ("no such sink", "no such sink"),
+fn a_message_is_split_into_summary_detail_and_help() {
+    let full = || Message::new("the disk is full");
+    for (message, expected) in [
         (
-            "a.toml:3: key: must be a list",
+            Message::new("a.toml:3: key: must be a list"),
             "a.toml:3: key: must be a list",
         ),
         (
-            "the disk is full; free some space",
+            full().advise("free some space"),
             "the disk is full\nhelp: free some space",
         ),
         (
-            "the required history is no longer available: could not find a valid timestamp for \
-             the query; Constraints: lower: (Storage inputs: [u1]). Run `resnapshot`. It is safe",
+            Message::new(
+                "the required history is no longer available: could not find a valid timestamp for \
+                 the query; Constraints: lower: (Storage inputs: [u1])",
+            )
+            .advise("Run `resnapshot`. It is safe"),
             "the required history is no longer available\ncould not find a valid timestamp for the \
              query; Constraints: lower: (Storage inputs: [u1])\nhelp: run `resnapshot`. It is safe",
         ),
         (
-            "it was deleted. If the sink is needed, start it again",
-            "it was deleted\nhelp: if the sink is needed, start it again",
-        ),
-        (
-            "column \"a; set b\" (x. Run y) is é",
+            Message::new("column \"a; set b\" (x. Run y) is é"),
             "column \"a; set b\" (x. Run y) is é",
         ),
+        (full().advise("GRANT x"), "the disk is full\nhelp: GRANT x"),
         (
-            "invalid password; hint: Check it",
-            "invalid password\nhelp: check it",
+            full()
+                .advise("free it")
+                .in_call("the sink failed in write (full)".into()),
+            "the disk is full\nthe sink failed in write (full)\nhelp: free it",
         ),
         (
-            "no schema; run CREATE SCHEMA s; GRANT x",
-            "no schema\nhelp: run CREATE SCHEMA s; GRANT x",
+            Message::new(r#"no "\"x; run y\"" here"#),
+            r#"no "\"x; run y\"" here"#,
         ),
-        ("too large; filter [\"And\"]", "too large\nfilter [\"And\"]"),
-        (
-            "the sink failed in write (full): the disk is full; free some space",
-            "the disk is full\nthe sink failed in write (full)\nhelp: free some space",
-        ),
-        (r#"no "\"x; run y\"" here"#, r#"no "\"x; run y\"" here"#),
-        ("", ""),
+        (Message::new(""), ""),
     ] {
-        let message = Message::from_server("sink-retryable", text);
         assert_eq!(lines(&message, &Audience::default()), expected);
-        assert_eq!(message.to_string(), text);
+    }
+}
+
+#[test]
+fn nothing_in_a_problem_becomes_help_or_a_command() {
+    let audience = Audience::of_named(Form::Resource, "a/s");
+    for (text, expected) in [
+        (
+            "it failed; run `mz-wasm-sink resnapshot`, or set source.key",
+            "it failed\nrun `mz-wasm-sink resnapshot`, or set source.key",
+        ),
+        ("it failed; help: run x", "it failed; help: run x"),
+        ("it failed.   Help: run x", "it failed.   Help: run x"),
+    ] {
+        assert_eq!(lines(&Message::new(text), &audience), expected);
+    }
+}
+
+#[test]
+fn each_assignment_of_a_list_names_its_table() {
+    let parts = assign_all_in("secrets.k", &[("a", "1"), ("b", "2"), ("c", "3")]);
+    let message = Message::new("it is missing").advise_parts(parts);
+    let expected = "it is missing; `a = 1`, `b = 2` and `c = 3` in [secrets.k]. Only the operator can \
+                    change secrets.k.a, secrets.k.b, secrets.k.c";
+    assert_eq!(
+        message.text(&Audience::of_named(Form::Tenant, "a/s")),
+        expected
+    );
+}
+
+#[test]
+fn joined_messages_have_the_last_remedy() {
+    let plain = |problem: &str| Message::new(problem);
+    let advised = |problem: &str| plain(problem).advise(format!("fix {problem}"));
+    for (joined, expected) in [
+        (plain("a").and(plain("b")), "a\nb"),
+        (plain("a").and(advised("b")), "a\nb\nhelp: fix b"),
+        (advised("a").and(plain("b")), "a\nb\nhelp: fix a"),
+        (advised("a").and(advised("b")), "a\nfix a; b\nhelp: fix b"),
+    ] {
+        assert_eq!(lines(&joined, &Audience::default()), expected);
     }
 }
 
@@ -68,8 +101,12 @@ fn the_settings_of_a_guests_advice_have_whole_values() {
         ),
         ("raise buffer.spill.", "buffer.spill="),
         (
-            "set source.refollow = true to go on",
+            "set source.refollow = true to continue",
             "source.refollow=true",
+        ),
+        (
+            "set `sink.a = \"b\"` and `source.key`",
+            "sink.a=\"b\" source.key=",
         ),
         ("set `a = \"b\"` in [sink]", "sink.a=\"b\""),
         (
@@ -77,14 +114,13 @@ fn the_settings_of_a_guests_advice_have_whole_values() {
             "sink.tables.\"t\".name=",
         ),
         (
-            "set `env = \"...\"` and `hosts = [\"https://a\"]` in [secrets.k], or stop",
-            "secrets.k.env=\"...\" secrets.k.hosts=[\"https://a\"]",
+            "run COMMENT ON TABLE t IS '(owned by mz-wasm-sink a)' or set sink.b",
+            "sink.b=",
         ),
         ("check sink.wasm, ./sink.x and materialize.public.name", ""),
-        ("check \"source.key\" and my_source.key", ""),
+        ("check \"source.key\", `é source.key` and my_source.key", ""),
     ] {
-        let text = format!("source.items differs; {advice}");
-        let message = Message::parse(&text);
+        let message = Message::new("source.items differs").advise_as_guest(advice);
         let settings = message.parts().filter_map(|part| match part {
             Part::Setting { name, value, .. } => {
                 Some(format!("{name}={}", value.as_deref().unwrap_or("")))
@@ -92,7 +128,10 @@ fn the_settings_of_a_guests_advice_have_whole_values() {
             _ => None,
         });
         assert_eq!(Vec::from_iter(settings).join(" "), expected);
-        assert_eq!(message.to_string(), text);
+        assert_eq!(
+            message.to_string(),
+            format!("source.items differs; {advice}")
+        );
     }
 }
 
@@ -148,34 +187,14 @@ fn advised_commands_name_the_sink_and_its_server_once() {
             "mz-wasm-sink resnapshot --view v",
             "mz-wasm-sink resnapshot a/s --view v --server U",
         ),
-        (
-            "mz-wasm-sink checkpoint reset",
-            "mz-wasm-sink checkpoint reset a/s",
-        ),
-        ("mz-wasm-sink retire", "mz-wasm-sink retire"),
-        ("pause", "mz-wasm-sink pause a/s --server U"),
+        ("mz-wasm-sink check", "mz-wasm-sink check a/s"),
         ("status", "status"),
-        ("paused", "paused"),
         ("mz-wasm-sink sinks", "mz-wasm-sink sinks"),
     ] {
-        let message = Message::parse(&format!("it stopped; run `{advised}` now"));
+        let message = Message::new("it stopped").advise_as_guest(&format!("run `{advised}` now"));
         let expected = format!("it stopped; run `{expected}` now");
         assert_eq!(message.text(&audience), expected);
     }
-}
-
-#[test]
-fn a_sink_named_retirement_keeps_the_option_of_an_older_server() {
-    let audience = Audience {
-        server: " --server U".into(),
-        ..Audience::of_named(Form::File, "a/retirement")
-    };
-    let message = Message::from_server("", "it stopped; run `mz-wasm-sink dlq list a/retirement`");
-    assert!(
-        message
-            .text(&audience)
-            .ends_with("dlq list a/retirement --server U`")
-    );
 }
 
 #[test]
@@ -187,13 +206,15 @@ fn a_guest_cannot_advise_a_destructive_or_unknown_command() {
         "`mz-wasm-sink checkpoint reset`",
         "`mz-wasm-sink dlq discard --all`",
         "`mz-wasm-sink verify --repair --yes`",
-        "`resnapshot --yes`",
+        "\"`mz-wasm-sink retire`\"",
+        "sink.a = \"`mz-wasm-sink retire`\"",
+        "`mz-wasm-sink run --yes`",
         "`mz-wasm-sink pause other/sink`",
         "`mz-wasm-sink status --server https://h`",
         "`mz-wasm-sink remove s`",
     ] {
-        let message = Message::from_guest(&format!("it stopped; run {advised}"));
-        let expected = format!("it stopped\nrun “{}”", advised.trim_matches('`'));
+        let message = Message::new("it stopped").advise_as_guest(&format!("run {advised}"));
+        let expected = format!("it stopped\nrun {advised}");
         assert_eq!(
             lines(&message, &Audience::of_named(Form::File, "a/s")),
             expected
@@ -228,11 +249,11 @@ proptest! {
     })]
 
     #[test]
-    fn parsing_loses_nothing(
-        text in "(; set |[`\"é =.,{}\\[\\]]|sink\\.a| = |\\[sink\\]| in |“|”){0,24}"
+    fn a_guests_remedy_loses_nothing(
+        text in "a(; set |mz-wasm-sink |[`\"é =.,{}\\[\\]]|sink\\.a| = |\\[sink\\]| in |“|”){0,24}"
     ) {
-        let message = Message::parse(&text);
-        prop_assert_eq!(message.to_string(), text);
+        let message = Message::new("p").advise_as_guest(&text);
+        prop_assert_eq!(message.to_string(), format!("p; {text}"));
         message.layout(&Audience::of_named(Form::Resource, "a/s"));
     }
 }

@@ -9,7 +9,7 @@
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::commands::{COMMANDS, shell_words};
-use super::{Part, command_with, quotation};
+use super::{Part, command_with};
 
 #[derive(Serialize, Deserialize)]
 #[serde(untagged)]
@@ -35,7 +35,7 @@ impl From<&Part> for WirePart {
                     command: (*name).into(),
                     arguments,
                 },
-                None => Self::Text(quotation(&format!("{name}{arguments}"))),
+                None => Self::Text(format!("{name}{arguments}")),
             },
         }
     }
@@ -50,7 +50,10 @@ impl From<WirePart> for Part {
         match COMMANDS.iter().find(|(name, ..)| *name == command) {
             Some((name, ..)) => command_with(name, arguments.iter().map(String::as_str)),
             // A newer server can advise a command that this program lacks.
-            None => Self::Text(quotation(&[vec![command], arguments].concat().join(" "))),
+            None => Self::Text(format!(
+                "“{}”",
+                [vec![command], arguments].concat().join(" ")
+            )),
         }
     }
 }

@@ -7,17 +7,16 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::time::Instant;
 
 use super::Hazard;
-use super::Responses;
 use crate::bindings::materialize::sink::log::Level;
 use crate::budget::Budget;
 use crate::failed_call::GuestTrace;
 use crate::findings::{FINDING, FindingLog, REQUESTED_REJECTIONS, SHARED_VIEW, SUSPICION};
 use crate::interpose::Interposed;
 use crate::limits::{Exceeded, Limit, Limits, Usage};
-use crate::log::{GuestLog, TEXT};
+use crate::log::{GuestLog, REMEDY, TEXT};
 use crate::mutex::lock;
 use crate::text::clean;
-use mz_sink_message::foreign;
+use mz_sink_message::Message;
 use mz_sink_scheduler::Share;
 
 /// The floor of the limit on one host call's arguments, in bytes, even if requests must be smaller.
@@ -104,15 +103,8 @@ impl Account {
         lock(&self.counts.log)
     }
 
-    /// Logs a line of the guest. Passages copied from the call's `responses` are quoted, so that
-    /// they cannot become advice. Without `responses`, the whole line is treated as foreign text.
-    pub(crate) fn emit(
-        &self,
-        level: Level,
-        message: &str,
-        fields: &[(String, String)],
-        responses: Option<&Responses>,
-    ) {
+    /// Logs a line of the guest, unless one of its fields gives it another meaning.
+    pub(crate) fn emit(&self, level: Level, message: &str, fields: &[(String, String)]) {
         let field = |wanted: &str| fields.iter().find(|(name, _)| name == wanted);
         if let Some((_, view)) = field(SHARED_VIEW) {
             return self.findings.add_shared_view(view);
@@ -136,19 +128,17 @@ impl Account {
             }
             return;
         }
-        if let Some(interposer) = &self.interposer {
-            interposer.logged(message);
+        let remedy = field(REMEDY).map_or("", |(_, remedy)| remedy);
+        let line = || Message::new(clean(message, TEXT)).advise_as_guest(&clean(remedy, TEXT));
+        match &self.interposer {
+            Some(interposer) if remedy.is_empty() => interposer.logged(message),
+            Some(interposer) => interposer.logged(&line().to_string()),
+            None => {}
         }
-        if let Some((_, sql)) = field(FINDING) {
-            return self.findings.add(level, message, sql, responses);
+        match field(FINDING) {
+            Some((_, sql)) => self.findings.add(level, line, sql),
+            None => self.log().emit(Instant::now(), level, line, fields),
         }
-        // The only advice in a log line is commands, so a line without backticks needs no quoting.
-        let message = match responses {
-            _ if !message.contains('`') => message.into(),
-            Some(responses) => responses.quote_in(&clean(message, TEXT)).into(),
-            None => foreign(message),
-        };
-        self.log().emit(Instant::now(), level, &message, fields);
     }
 
     pub(crate) fn warn(&self, hazard: Hazard, message: &str) {

@@ -18,6 +18,7 @@
 use std::sync::{Arc, Mutex};
 
 use mz_sink_core::batch::{Failure, SinkError};
+use mz_sink_message::Message;
 
 use super::Responses;
 use crate::mutex::lock;
@@ -43,9 +44,13 @@ pub enum Hazard {
 
 impl Hazard {
     /// Explains [`Self::PlaceholderSent`] for a request body.
-    pub const PLACEHOLDER_IN_BODY: &str = "a request body contains a `{{secret:NAME}}` placeholder, \
-        which was sent literally, because the host replaces placeholders only in headers; send an \
-        OAuth client secret as the password of Basic authentication";
+    pub fn placeholder_in_body() -> Message {
+        Message::new(
+            "a request body contains a `{{secret:NAME}}` placeholder, which was sent literally, \
+             because the host replaces placeholders only in headers",
+        )
+        .advise("send an OAuth client secret as the password of Basic authentication")
+    }
 
     /// The name in the log. The SDKs use the same codes when they fail a write.
     pub fn code(self) -> &'static str {
@@ -270,14 +275,20 @@ impl Requests {
             (Some(Cause::RateLimited(_)), _) => {
                 return SinkError::Unknown(Failure {
                     code: "http-limit".into(),
-                    message: format!("{}; a rate limit is exhausted", failure.message),
+                    message: failure
+                        .message
+                        .clone()
+                        .and("a rate limit is exhausted".into()),
                     retry_after_ms: None,
                 });
             }
             (Some(_), _) => {
                 return SinkError::Unknown(Failure {
                     code: "no-answer".into(),
-                    message: format!("{}; a request got no response", failure.message),
+                    message: failure
+                        .message
+                        .clone()
+                        .and("a request got no response".into()),
                     retry_after_ms: None,
                 });
             }
@@ -285,7 +296,10 @@ impl Requests {
         };
         let failure = Failure {
             code: format!("http-{}", head.status),
-            message: format!("{}; a request got status {}", failure.message, head.status),
+            message: failure
+                .message
+                .clone()
+                .and(format!("a request got status {}", head.status).into()),
             retry_after_ms: head.retry_after_ms,
         };
         match head.status {

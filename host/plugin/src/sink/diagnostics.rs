@@ -16,27 +16,22 @@ impl PluginSink {
     ///
     /// # Errors
     /// As [`checkpoint`](Self::checkpoint).
-    pub async fn diagnose(&mut self) -> Result<Vec<String>, SinkError> {
+    pub async fn diagnose(&mut self) -> Result<Vec<Message>, SinkError> {
         self.call_diagnose(true).await
     }
 
-    #[allow(clippy::disallowed_methods, reason = "a guest's text")]
-    async fn call_diagnose(&mut self, is_recorded: bool) -> Result<Vec<String>, SinkError> {
+    async fn call_diagnose(&mut self, is_recorded: bool) -> Result<Vec<Message>, SinkError> {
         let (mut instance, clocks) = self.begin_call()?;
         let result = match &instance.diagnostics {
             Some(guest) => clocks.run(guest.call_diagnose(&mut instance.store)).await,
             None => Ok(Ok(Vec::new())),
         };
-        let responses = instance.store.data().host.reporter.responses();
         let suspended = self.recorder.take_if(|_| !is_recorded);
         let warnings = self.end_call("diagnose", instance, result);
         self.recorder = self.recorder.take().or(suspended);
         let warnings = warnings?;
         let warnings = warnings.iter().take(MAX_WARNINGS);
-        let warnings = warnings.map(|text| responses.quote_in(&clean(text, WARNING)));
-        Ok(warnings
-            .map(|text| Message::from_guest(&text).to_string())
-            .collect())
+        Ok(warnings.map(|text| clean(text, WARNING).into()).collect())
     }
 
     /// Makes the first write of rows or of a snapshot log the warnings of [`Self::diagnose`]. An idle
@@ -53,12 +48,12 @@ impl PluginSink {
         match diagnosed {
             Ok(warnings) => {
                 for warning in warnings {
-                    findings.add(Level::Warn, &warning, "", None);
+                    findings.add(Level::Warn, || warning, "");
                 }
             }
             Err(error) if self.instance.is_none() => return Err(error),
             Err(SinkError::Permanent(failure)) => {
-                findings.add(Level::Error, &failure.message, "", None);
+                findings.add(Level::Error, || failure.message, "");
             }
             Err(_) => {}
         }

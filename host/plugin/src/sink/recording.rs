@@ -28,7 +28,7 @@ impl PluginSink {
             Ok(returned) => {
                 instance.store.data_mut().end_call();
                 self.instance = Some(instance);
-                returned.map_err(|error| report.classify(convert::sink_error(error)))
+                returned.map_err(|error| report.classify(convert::sink_error(error, &report)))
             }
             Err(trap) => {
                 let error = stopped(trap);

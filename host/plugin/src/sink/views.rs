@@ -7,6 +7,7 @@ use mz_sink_core::declared::Declaration;
 use mz_sink_core::json::RowWriter;
 use mz_sink_core::pairing;
 use mz_sink_core::types::{Envelope, View};
+use mz_sink_message::Message;
 
 use super::PluginSink;
 use crate::convert::host_failure;
@@ -34,10 +35,12 @@ impl PluginSink {
             None => Ok(RowWriter::paired(view, self.typed_values)),
             Some(column) => Err(SinkError::Permanent(host_failure(
                 "reserved-column",
-                &format!(
-                    "the view {:?} has a column {column:?}, whose name is needed for previous rows; rename it",
+                Message::new(format!(
+                    "the view {:?} has a column {column:?}, whose name is needed for \
+                             previous rows",
                     view.name
-                ),
+                ))
+                .advise("rename it"),
             ))),
         };
         views.iter().map(extend).collect()

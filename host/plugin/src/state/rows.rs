@@ -273,7 +273,6 @@ impl State {
             Err(error) => return Ok(Err(error)),
         }
         self.wait_for_rows(batch, Access::Reject(row)).await;
-        let responses = self.host.reporter.responses();
         let account = self.host.account.clone();
         let limits = &account.limits;
         let lent = self.open(batch)?;
@@ -290,7 +289,6 @@ impl State {
         }
         let category = clean(category, CATEGORY);
         let message = clean(message, MESSAGE);
-        let message = responses.quote_in(&message);
         let server_message = server_message.map(|text| clean(text, MESSAGE));
         let rejected = lent.rows.reject_with_server_message(
             row,

@@ -56,7 +56,7 @@ impl Line {
         let line = self.bytes.trim_ascii_end();
         if !line.is_empty() {
             let message = String::from_utf8_lossy(line);
-            self.account.emit(self.level, &message, &[], None);
+            self.account.emit(self.level, &message, &[]);
         }
         self.bytes.clear();
     }

@@ -5,6 +5,7 @@ use std::time::{Duration, SystemTime};
 use super::State;
 use crate::bindings::materialize::sink::{clock, log, random};
 use crate::limits::Limit;
+use crate::log::REMEDY;
 
 /// The field of a log line with which a sink declares that it has dealt with a failed request.
 const HANDLED: &str = "mz:handled";
@@ -20,10 +21,11 @@ impl log::Host for State {
             self.host.reporter.requests().resolve_all();
             return Ok(());
         }
-        let responses = self.host.reporter.responses();
-        self.host
-            .account
-            .emit(level, &message, &fields, Some(&responses));
+        let remedy = fields.iter().find(|(name, _)| name == REMEDY);
+        match remedy {
+            Some((_, remedy)) if message.is_empty() => self.host.reporter.set_guest_remedy(remedy),
+            _ => self.host.account.emit(level, &message, &fields),
+        }
         Ok(())
     }
 }

@@ -59,7 +59,7 @@ impl BatchRows for Parts {
     fn reject(&mut self, row: u64, _: &str, message: &str) -> Result<u64, PullError> {
         match message {
             "not there" => return Err(PullError::Limit("no such row".to_owned())),
-            "full" => return Err(PullError::NotKept("the log is full".to_owned())),
+            "full" => return Err(PullError::NotKept("the log is full".into())),
             "again" => return Ok(0),
             _ => {}
         }

@@ -12,6 +12,7 @@
 
 mod imports;
 
+use mz_sink_message::Message;
 use wasmtime::component::{HasSelf, Linker};
 use wasmtime_wasi::p2::bindings::{random, sockets};
 use wasmtime_wasi::sockets::{WasiSockets, WasiSocketsCtxView, WasiSocketsView};
@@ -36,9 +37,9 @@ pub(crate) fn add_to_linker(linker: &mut Linker<State>) -> wasmtime::Result<()> 
 
 /// Libraries report a denied socket as a network failure, so the operator needs the real reason.
 fn denied_sockets(state: &mut State) -> WasiSocketsCtxView<'_> {
-    let message = "the sink tried to use a socket or DNS, which cannot be granted; its library must \
-                   send requests with `wasi:http` or a transport of the SDK";
-    state.host.deny("socket", message.into());
+    let message = Message::new("the sink tried to use a socket or DNS, which cannot be granted")
+        .advise("its library must send requests with `wasi:http` or a transport of the SDK");
+    state.host.deny("socket", message);
     state.sockets()
 }
 

@@ -29,7 +29,7 @@ fn limited(error: SinkError) -> Failure {
 
 fn echoed(result: Result<(), SinkError>) -> String {
     match result {
-        Err(SinkError::Permanent(failure)) if failure.code == "echo" => failure.message,
+        Err(SinkError::Permanent(failure)) if failure.code == "echo" => failure.message.to_string(),
         other => panic!("no echo: {other:?}"),
     }
 }
@@ -145,7 +145,10 @@ async fn after_a_trap_the_instance_is_gone_and_open_makes_a_new_one() {
         sink.open(&[view()]).await.expect("open");
         let failure = trapped(write(&mut sink, &[1]).await.expect_err("a trap"));
         assert_eq!(failure.code, "trap");
-        assert!(failure.message.contains("unreachable"), "{failure:?}");
+        assert!(
+            failure.message.to_string().contains("unreachable"),
+            "{failure:?}"
+        );
         let failure = trapped(sink.checkpoint().await.expect_err("gone"));
         assert_eq!(failure.code, "not-open");
     }
@@ -168,7 +171,7 @@ async fn a_guest_that_loops_gives_way_to_others_and_is_stopped() {
     let failure = trapped(write(&mut sink, &[1]).await.expect_err("stopped"));
     assert!(other.is_finished());
     assert_eq!(failure.code, "idle-timeout");
-    assert!(failure.message.contains("limits.idle_timeout"));
+    assert!(failure.message.to_string().contains("limits.idle_timeout"));
 }
 
 #[tokio::test]
@@ -201,7 +204,7 @@ async fn a_guest_that_wants_too_much_memory_meets_its_limit_by_name() {
     sink.open(&[view()]).await.expect("open");
     let failure = limited(write(&mut sink, &[1]).await.expect_err("too much"));
     assert_eq!(failure.code, "memory");
-    assert!(failure.message.contains("limits.memory"));
+    assert!(failure.message.to_string().contains("limits.memory"));
     sink.open(&[view()]).await.expect("a new instance");
 }
 

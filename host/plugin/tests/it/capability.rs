@@ -1,7 +1,7 @@
 //! A complete capability that no host crate knows: one interface, one type, one registration.
 
 use mz_sink_config::Config;
-use mz_sink_preflight::Level;
+use mz_sink_message::{Level, Message};
 use mz_sink_sandbox::{
     Capability, CapabilityRegistry, Engine, EngineOptions, Limits, LoadError, PluginOptions,
     PluginSink, Registration, SetupError, SinkComponent, StoreData,
@@ -24,8 +24,14 @@ struct Counter {
 impl Capability for Counter {
     const NAME: &str = "counter";
     const DESCRIPTION: &str = "count";
-    const NOT_GRANTED: &str = "add [capabilities.counter]";
-    const NOT_IMPORTED: &str = "remove [capabilities.counter]";
+
+    fn not_granted() -> Message {
+        "add [capabilities.counter]".into()
+    }
+
+    fn not_imported() -> Message {
+        "remove [capabilities.counter]".into()
+    }
 
     type State = u32;
 

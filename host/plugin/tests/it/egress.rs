@@ -140,7 +140,10 @@ async fn get(client: &HttpClient, url: &str) -> Result<u16, HttpError> {
 }
 
 async fn handshake(client: &HttpClient, url: &str) -> Result<Handshake, String> {
-    client.handshake(&url.parse().unwrap()).await
+    client
+        .handshake(&url.parse().unwrap())
+        .await
+        .map_err(|error| error.to_string())
 }
 
 #[tokio::test]

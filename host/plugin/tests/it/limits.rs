@@ -188,7 +188,7 @@ async fn texts_that_would_fill_the_host_do_not_reach_it() {
             SinkError::Limit(failure) => {
                 assert_eq!(failure.code, "http-request");
                 assert!(
-                    failure.message.contains("limits.host_memory"),
+                    failure.message.to_string().contains("limits.host_memory"),
                     "{failure:?}"
                 );
             }
@@ -243,7 +243,11 @@ fn breaks_the_contract<T: std::fmt::Debug>(result: Result<T, SinkError>) {
     match result {
         Err(SinkError::Permanent(failure)) => {
             assert_eq!(failure.code, "contract");
-            assert!(failure.message.contains("65536"), "{}", failure.message);
+            assert!(
+                failure.message.to_string().contains("65536"),
+                "{}",
+                failure.message
+            );
         }
         other => panic!("{other:?}"),
     }

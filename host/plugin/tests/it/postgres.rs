@@ -34,7 +34,7 @@ fn client(url: &Url, statement_timeout: Duration) -> PostgresClient {
             name: "main".into(),
             connect: Arc::new(move || {
                 let url = url.lock().unwrap_or_else(PoisonError::into_inner);
-                ConnectOptions::parse(names.clone(), &url, None).map_err(|e| e.to_string())
+                ConnectOptions::parse(names.clone(), &url, None).map_err(|error| error.message())
             }),
             statement_timeout,
             lock_timeout: Duration::from_secs(1),
@@ -68,7 +68,7 @@ async fn steps(client: &PostgresClient, steps: Value) -> Vec<Value> {
     );
     match sink.open(&[view()]).await {
         Err(SinkError::Permanent(told)) if told.code == "told" => {
-            serde_json::from_str(&told.message).expect("JSON")
+            serde_json::from_str(&told.message.to_string()).expect("JSON")
         }
         other => panic!("the guest has not told anything: {other:?}"),
     }

@@ -64,7 +64,11 @@ async fn behave(behaviour: &str) -> Result<(), SinkError> {
 fn code(result: Result<(), SinkError>) -> String {
     match result.expect_err("a failure") {
         SinkError::Trapped(f) => format!("trapped {}", f.code),
-        SinkError::Limit(f) => format!("limit {} {}", f.code, f.message.contains("limits.memory")),
+        SinkError::Limit(f) => format!(
+            "limit {} {}",
+            f.code,
+            f.message.to_string().contains("limits.memory")
+        ),
         SinkError::Permanent(f) => format!("permanent {}", f.code),
         SinkError::Retryable(f) => format!("retryable {:?}", f.retry_after_ms),
         SinkError::Unknown(f) => format!("unknown {}", f.code),
@@ -97,8 +101,8 @@ async fn every_way_to_fail_is_told_apart() {
 async fn a_hostile_message_is_cut_and_cleaned() {
     match behave("hostile-message").await {
         Err(SinkError::Permanent(failure)) => {
-            assert!(failure.message.len() <= 2048 && failure.code.len() <= 64);
-            assert!(!failure.message.contains(char::is_control));
+            assert!(failure.message.to_string().len() <= 2048 && failure.code.len() <= 64);
+            assert!(!failure.message.to_string().contains(char::is_control));
             assert!(!failure.code.contains(char::is_control));
         }
         other => panic!("{other:?}"),
@@ -181,6 +185,7 @@ async fn a_denial_gives_the_guest_a_code_and_the_operator_the_line_to_add() {
         other => panic!("{other:?}"),
     };
     let line = "`http = [\"https://x.example\"]` in [grants]";
+    let failure = failure.to_string();
     let (of_guest, of_host) = failure.split_once("; ").expect("two parts");
     assert!(of_guest.contains("denied: place"), "{failure}");
     assert!(!of_guest.contains("a.example") && of_host.contains(line));
@@ -291,8 +296,8 @@ async fn a_secret_reaches_the_server_and_a_guest_only_sees_its_name_when_it_come
     match write(config, Limits::default(), granted(&url)).await {
         Err(SinkError::Permanent(failure)) => {
             let echo = failure.message;
-            assert!(echo.contains("{{secret:probe}}"), "{echo}");
-            assert!(!echo.contains("canary"), "{echo}");
+            assert!(echo.to_string().contains("{{secret:probe}}"), "{echo}");
+            assert!(!echo.to_string().contains("canary"), "{echo}");
         }
         other => panic!("{other:?}"),
     }

@@ -64,7 +64,7 @@ async fn scripts_share_the_code_of_their_engine_and_nothing_else() {
     let uncompiled = host.without_compiler();
     for script in ["two", "one"] {
         match open_error(&uncompiled, &attach(&echo, script)).await {
-            SinkError::Permanent(failure) => assert_eq!(failure.message, script),
+            SinkError::Permanent(failure) => assert_eq!(failure.message.to_string(), script),
             other => panic!("{other:?}"),
         }
     }

@@ -41,6 +41,7 @@ async fn permanent(sink: &mut PluginSink) -> Failure {
 /// What the guest reports, without what the host adds for the operator.
 pub async fn seen(sink: &mut PluginSink) -> Vec<String> {
     let message = permanent(sink).await.message;
+    let message = message.to_string();
     let own = message.split("; ").next().unwrap_or_default();
     own.split('|').map(Into::into).collect()
 }
@@ -167,10 +168,12 @@ async fn the_guest_gets_a_code_and_the_operator_the_reason() {
         let config = json!({ "behaviour": "send", "requests": [request] });
         let message = permanent(&mut sink(client, &config)).await.message;
         assert!(
-            message.starts_with(&format!("ErrorCode::{code}; ")),
+            message
+                .to_string()
+                .starts_with(&format!("ErrorCode::{code}; ")),
             "{message}"
         );
-        assert!(message.contains(reason), "{message}");
+        assert!(message.to_string().contains(reason), "{message}");
     }
 }
 
@@ -200,7 +203,11 @@ async fn a_call_whose_last_request_was_denied_is_not_retried() {
         panic!("it is not permanent");
     };
     assert_eq!(failure.code, "http-denied");
-    assert!(failure.message.contains("x-other"), "{}", failure.message);
+    assert!(
+        failure.message.to_string().contains("x-other"),
+        "{}",
+        failure.message
+    );
     let other = open([&denied, &granted]).await;
     assert!(matches!(other, Err(SinkError::Retryable(_))), "{other:?}");
 }

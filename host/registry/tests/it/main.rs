@@ -138,7 +138,7 @@ async fn a_password_is_read_only_if_the_registry_asks_for_it() {
     let unreadable = Options {
         login: Some(Login {
             username: USER.to_owned(),
-            password: Arc::new(|| Err("there is no such file".to_owned())),
+            password: Arc::new(|| Err("there is no such file".into())),
         }),
         ..options
     };

@@ -5,7 +5,9 @@
 use mz_sink_core::batch::SinkError;
 use mz_sink_core::session::SessionError;
 use mz_sink_driver::ReadBack;
-use mz_sink_preflight::{self as check, Finding};
+use mz_sink_message::Finding;
+
+use super::report::failed;
 
 const CHECK: &str = "credentials";
 
@@ -29,7 +31,7 @@ pub(super) async fn check(sink: &mut impl ReadBack) -> Finding {
     };
     let code = failure.code.as_str();
     if AUTH_ERROR_CODES.contains(&code) {
-        return check::failed(CHECK, "", &SessionError::of_sink("list", error));
+        return failed(CHECK, "", &SessionError::of_sink("list", error));
     }
     let why = format!("`list` failed with {code}, which it may do before the first write");
     Finding::skipped(CHECK, "", why)

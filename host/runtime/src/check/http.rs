@@ -3,7 +3,7 @@
 
 use mz_sink_config::parse_url;
 use mz_sink_http::{Handshake, HttpClient};
-use mz_sink_preflight::{Finding, Level};
+use mz_sink_message::{Finding, Level};
 use mz_sink_sandbox::Capability as _;
 use serde_json::Value;
 use url::Url;
@@ -44,7 +44,7 @@ pub(super) async fn check(
                     "the proxy is reachable, but only a request can test the server behind it";
                 Finding::skipped(CHECK, &subject, why)
             }
-            Err(text) => Finding::bad(CHECK, &subject, *level, text),
+            Err(text) => Finding::new(CHECK, &subject, *level, text),
         })?;
     }
     granted.retain(|url| needed.iter().all(|(other, _)| other != url));

@@ -5,7 +5,7 @@ use std::io;
 use std::path::Path;
 
 use mz_sink_config::Config;
-use mz_sink_preflight::{Finding, Level};
+use mz_sink_message::{Finding, Level, Message};
 
 use super::report::Report;
 use crate::deployment::Deployment;
@@ -31,13 +31,13 @@ pub(super) fn check(deployment: &Deployment, report: &mut Report) -> Result<(), 
     report.add(match &config.dead_letter.path {
         None if config.dead_letter.store.is_some() => match crate::dead_letters::list(config) {
             Ok(_) => Finding::ok("dead-letters", "", "the dead-letter table is reachable"),
-            Err(failure) => Finding::bad("dead-letters", "", Level::Error, failure.text()),
+            Err(failure) => Finding::new("dead-letters", "", Level::Error, failure.text()),
         },
-        None => Finding::bad(
+        None => Finding::new(
             "dead-letters",
             "",
             Level::Warning,
-            format!("dead_letter.path {}", crate::dead_letters::NO_STORE),
+            crate::dead_letters::no_store().after("dead_letter.path "),
         ),
         // The name of the default dead-letter file is not known until the sink is first claimed and
         // gets its identity, so only the folder can be checked.
@@ -56,7 +56,7 @@ pub(super) async fn ledger(deployment: &Deployment) -> Result<Finding, Failure> 
     Ok(match ledger.exists().await {
         Ok(true) => Finding::ok("ledger", &ledger.location(), "is readable"),
         Ok(false) => Finding::ok("ledger", &ledger.location(), "does not exist yet"),
-        Err(failure) => Finding::bad("ledger", "", Level::Warning, failure.text()),
+        Err(failure) => Finding::new("ledger", "", Level::Warning, failure.text()),
     })
 }
 
@@ -73,8 +73,8 @@ fn writable(path: &Path, config: &Config) -> Finding {
         };
     }
     if !path.is_file() {
-        let text = "is not a regular file; choose another path";
-        return Finding::bad(check, &shown, Level::Error, text);
+        let text = Message::new("is not a regular file").advise("choose another path");
+        return Finding::new(check, &shown, Level::Error, text);
     }
     access(check, path, OpenOptions::new().append(true).open(path))
 }
@@ -96,6 +96,7 @@ fn access(check: &'static str, path: &Path, opened: io::Result<File>) -> Finding
     let Err(error) = opened else {
         return Finding::ok(check, &shown, "is writable");
     };
-    let text = format!("cannot be written: {error}; check the path and its permissions");
-    Finding::bad(check, &shown, Level::Error, text)
+    let text = Message::new(format!("cannot be written: {error}"))
+        .advise("check the path and its permissions");
+    Finding::new(check, &shown, Level::Error, text)
 }

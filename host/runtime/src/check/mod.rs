@@ -1,12 +1,17 @@
 //! Preflight checks of a deployment, its source and its target.
 
 mod credentials;
+mod history;
 pub(crate) mod http;
 mod local;
+pub(crate) mod object;
 pub(crate) mod plan;
 mod report;
+mod resume;
 mod source;
 mod target;
+#[cfg(test)]
+mod tests;
 mod verify;
 
 use mz_sink_core::catalog::EarlierKey;

@@ -14,7 +14,7 @@ use mz_sink_core::statements;
 use mz_sink_core::types::{Envelope, Guarantee, View};
 use mz_sink_driver::{look_up, plan_ranges};
 use mz_sink_message::plural::counted;
-use mz_sink_preflight::{Finding, Level};
+use mz_sink_message::{Finding, Level, Message, assign};
 use tokio::time::timeout;
 
 use crate::materialize::Materialize;
@@ -74,9 +74,11 @@ pub(super) async fn check(
         && session.envelope == Envelope::Upsert
         && !object.has_own_timeline
     {
-        let text = "lost history repeats this snapshot; set source.on_history_loss = \"resync\" to read \
-                    and write only what has changed";
-        findings.push(Finding::bad(CHECK, &name, Level::Warning, text));
+        let text = Message::new("lost history repeats this snapshot").advise_with(
+            "set {} to read and write only what has changed",
+            [assign("source.on_history_loss", "\"resync\"")],
+        );
+        findings.push(Finding::new(CHECK, &name, Level::Warning, text));
     }
     (findings, measured)
 }
@@ -159,5 +161,10 @@ fn finding(
     } else {
         return Finding::ok(CHECK, &name, text);
     };
-    Finding::bad(CHECK, &name, Level::Warning, format!("{text}; {remedy}"))
+    Finding::new(
+        CHECK,
+        &name,
+        Level::Warning,
+        Message::new(text).advise(remedy),
+    )
 }

@@ -1,7 +1,7 @@
 //! Collects the findings of the preflight checks.
 
-use mz_sink_message::Message;
-use mz_sink_preflight::{Finding, Level};
+use mz_sink_core::session::SessionError;
+use mz_sink_message::{Finding, Level, Message};
 use mz_sink_sandbox::SinkFinding;
 
 use crate::failure::Failure;
@@ -37,13 +37,16 @@ impl Report {
     }
 
     /// Adds the findings of the sink, except the one that the caller adds as the error of a call.
-    #[allow(clippy::disallowed_methods, reason = "a guest's text")]
     pub(super) fn add_sink_findings(&mut self, findings: Vec<SinkFinding>) -> Result<(), Failure> {
         for finding in findings {
             self.fixes.extend(finding.sql);
             if !finding.is_shown {
-                let text = Message::from_guest(&finding.text);
-                self.add(Finding::bad("target", "", severity(finding.is_error), text))?;
+                self.add(Finding::new(
+                    "target",
+                    "",
+                    severity(finding.is_error),
+                    finding.message,
+                ))?;
             }
         }
         Ok(())
@@ -69,9 +72,9 @@ impl Report {
         &mut self,
         check: &'static str,
         subject: &str,
-        texts: impl IntoIterator<Item = impl ToString>,
+        texts: impl IntoIterator<Item = impl Into<Message>>,
     ) -> Result<(), Failure> {
-        let warning = |text| Finding::bad(check, subject, Level::Warning, text);
+        let warning = |text| Finding::new(check, subject, Level::Warning, text);
         self.extend(texts.into_iter().map(warning))
     }
 
@@ -90,4 +93,9 @@ pub(crate) fn severity(is_error: bool) -> Level {
     } else {
         Level::Warning
     }
+}
+
+/// Converts an error from the server or the sink to a finding.
+pub(super) fn failed(check: &'static str, subject: &str, error: &SessionError) -> Finding {
+    Finding::new(check, subject, Level::Error, error.message())
 }

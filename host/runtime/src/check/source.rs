@@ -11,10 +11,13 @@ use mz_sink_core::statements::{self, LiveSubscribe};
 use mz_sink_core::types::{Envelope, Frontier, View};
 use mz_sink_driver::{Source, look_up};
 use mz_sink_message::plural::counted;
-use mz_sink_preflight::{self as check, Finding, Level, RetentionSupport};
+use mz_sink_message::{Finding, Level, Message, setting};
 
+use super::history::{RetentionSupport, check_history};
+use super::object as check;
 use super::plan::{SCAN_TIMEOUT, abandon_query};
 use super::report::Report;
+use super::report::failed;
 use crate::failure::Failure;
 use crate::materialize::Materialize;
 
@@ -33,7 +36,7 @@ pub(super) async fn check(
     let cluster = match look_up::connect(source, session.cluster.as_deref()).await {
         Ok(cluster) => cluster,
         Err(error) => {
-            report.add(check::failed("connection", "", &error))?;
+            report.add(failed("connection", "", &error))?;
             let later = ["object", "index", "retention", "timeline", "key"];
             report.skipped(&later, "there is no connection")?;
             return Ok(None);
@@ -44,18 +47,19 @@ pub(super) async fn check(
             let text = format!("Materialize {version}, cluster {cluster}");
             Finding::ok("connection", "", text)
         }
-        None => Finding::bad(
+        None => Finding::new(
             "connection",
             "",
             Level::Error,
-            "the server is not Materialize; check materialize.url",
+            Message::new("the server is not Materialize")
+                .advise_with("check {}", [setting("materialize.url")]),
         ),
     })?;
     let results = async { look_up::look_up_all(source, &spec.object_names()?, &cluster).await };
     let results = match results.await {
         Ok(results) => results,
         Err(error) => {
-            report.add(check::failed("object", "", &error))?;
+            report.add(failed("object", "", &error))?;
             return Ok(None);
         }
     };
@@ -70,7 +74,7 @@ pub(super) async fn check(
             Ok(found) => found,
             Err(error) => {
                 let label = spec.settings().objects[at].label();
-                report.add(check::failed("object", label, &error.into()))?;
+                report.add(failed("object", label, &error.into()))?;
                 continue;
             }
         };
@@ -86,7 +90,7 @@ pub(super) async fn check(
             let probe = statements::probe_retention(&found.named()[0].full_name);
             support = RetentionSupport::from_probe(&source.run(&probe).await);
         }
-        report.extend(check::check_history(&forecast, &found, support))?;
+        report.extend(check_history(&forecast, &found, support))?;
         let relies_on_key = spec.relies_on_key(session, &configured);
         if relies_on_key {
             // An error from `prove_keys` matters only if no key is configured, because a configured
@@ -97,7 +101,7 @@ pub(super) async fn check(
                     // Report the error without a remedy. The remedy depends on the policy, and the
                     // `subscribe` check reports it.
                     let cause = error.cause();
-                    report.add(Finding::bad("key", &object.name(), Level::Error, cause))?;
+                    report.add(Finding::new("key", &object.name(), Level::Error, cause))?;
                     continue;
                 }
                 configured.key = found.inferred_key().unwrap_or_default();
@@ -141,8 +145,8 @@ fn declared_view(
     report.add(
         match view.as_ref().map(|view| declaration.null_warning(view)) {
             Ok(None) => Finding::ok("columns", &name, "has the columns that the sink declares"),
-            Ok(Some(warning)) => Finding::bad("columns", &name, Level::Warning, warning),
-            Err(error) => check::failed("columns", &name, &error.clone().into()),
+            Ok(Some(warning)) => Finding::new("columns", &name, Level::Warning, warning),
+            Err(error) => failed("columns", &name, &error.clone().into()),
         },
     )?;
     Ok(view.ok())
@@ -164,12 +168,11 @@ async fn key(
     };
     match response {
         Ok(response) => check::key(object, &response),
-        Err(error) => Finding {
-            level: Level::Warning,
-            message: format!("cannot check whether it is unique: {error}"),
-            remedy: Some(format!("check it manually: {sql}")),
-            ..Finding::ok("key", &object.name(), "")
-        },
+        Err(error) => {
+            let message = Message::new(format!("cannot check whether it is unique: {error}"))
+                .advise(format!("check it manually: {sql}"));
+            Finding::new("key", &object.name(), Level::Warning, message)
+        }
     }
 }
 
@@ -201,7 +204,7 @@ pub(super) async fn probe_subscriptions(
         let _ = look_up::run(source, "ROLLBACK").await;
         let name = object.name();
         let recovers = forecast.after_expiry() != Recovery::Stop;
-        let failed = |text: String| Finding::bad("subscribe", &name, Level::Error, text);
+        let unreadable = |text: Message| Finding::new("subscribe", &name, Level::Error, text);
         report.add(match tried {
             // Without retention, the view's history can expire after an earlier check found it
             // readable.
@@ -211,7 +214,7 @@ pub(super) async fn probe_subscriptions(
             }) if recovers => {
                 let text = "the history since the last commit has just expired, so a run cannot \
                             resume from it";
-                Finding::bad("subscribe", &name, Level::Warning, text)
+                Finding::new("subscribe", &name, Level::Warning, text)
             }
             Ok(true) => {
                 let text = match resumes {
@@ -220,22 +223,24 @@ pub(super) async fn probe_subscriptions(
                 };
                 Finding::ok("subscribe", &name, text)
             }
-            Ok(false) => failed(format!(
-                "no data arrived within {FIRST_ROW_TIMEOUT:?}; check that the cluster has replicas \
-                     and is not overloaded"
-            )),
+            Ok(false) => unreadable(
+                Message::new(format!("no data arrived within {FIRST_ROW_TIMEOUT:?}"))
+                    .advise("check that the cluster has replicas and is not overloaded"),
+            ),
             Err(error) => match error.in_relation(&object.sql_name()) {
                 SessionError::Server {
                     class: ErrorClass::StreamPoisoned,
                     error,
                     ..
-                } if forecast.spec.settings().on_view_error == OnViewError::Wait => {
-                    failed(format!(
-                        "the object produced an error: {error}. A run waits until the object can \
-                         be queried, and then recovers"
-                    ))
-                }
-                error => check::failed("subscribe", &name, &error),
+                } if forecast.spec.settings().on_view_error == OnViewError::Wait => unreadable(
+                    error
+                        .to_message("the object produced an error: ")
+                        .append_sentence(
+                            "A run waits until the object can be queried, and then recovers",
+                            [],
+                        ),
+                ),
+                error => failed("subscribe", &name, &error),
             },
         })?;
     }

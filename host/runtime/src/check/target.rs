@@ -9,9 +9,11 @@ use mz_sink_core::types::{Frontier, Guarantee, View};
 use mz_sink_driver::other_rows::refusals;
 use mz_sink_driver::state::{Intent, Opening, SinkState as _};
 use mz_sink_driver::{Sink, open_keeping_keys};
-use mz_sink_preflight::{self as check, Finding, Level};
+use mz_sink_message::{Finding, Level, Message, setting};
 
 use super::report::Report;
+use super::report::failed;
+use super::resume::check_checkpoint;
 use crate::deployment::Deployment;
 use crate::failure::Failure;
 use crate::ledger::SinkLedger;
@@ -26,7 +28,7 @@ pub(super) async fn check(
 ) -> Result<Option<Frontier>, Failure> {
     let mut sink = match deployment.sink() {
         Ok(sink) => sink,
-        Err(failure) => return not_open(report, failure),
+        Err(failure) => return not_open(report, failure.message().clone()),
     };
     if let Some(client) = sink.sink.http_client() {
         super::http::check(deployment, &client, report).await?;
@@ -61,19 +63,19 @@ pub(super) async fn check(
     report.add_sink_findings(sink.sink.0.findings().all())?;
     let stored = match opened {
         Ok(stored) => stored,
-        Err(error) => return not_open(report, SessionError::of_sink("open", error)),
+        Err(error) => return not_open(report, SessionError::of_sink("open", error).message()),
     };
     report.add(Finding::ok("target", "", "the sink can be opened"))?;
     report.extend(credentials)?;
     let unlisted = |error| vec![SessionError::of_sink("list", error).message()];
     for message in other_rows.unwrap_or_else(unlisted) {
-        report.add(Finding::bad("target", "", Level::Error, message))?;
+        report.add(Finding::new("target", "", Level::Error, message))?;
     }
     match diagnosed {
         Ok(warnings) => report.warn("target", "", warnings)?,
         Err(error) => {
             let error = SessionError::of_sink("diagnose", error);
-            report.add(check::failed("target", "", &error))?;
+            report.add(failed("target", "", &error))?;
         }
     }
     let opening = Opening {
@@ -85,22 +87,25 @@ pub(super) async fn check(
     if let Err(error) = deployment.state()?.identify(opening).await {
         let is_ledger = matches!(error, SessionError::ForeignState(_));
         let subject = if is_ledger { "ledger" } else { "checkpoint" };
-        report.add(check::failed(subject, "", &error))?;
+        report.add(failed(subject, "", &error))?;
         return Ok(None);
     }
     report.warn("target", "", deployment.state()?.warnings())?;
     let sends_events = deployment.inspection.guarantee == Guarantee::AtLeastOnce;
     if sends_events && stored.is_none() && deployment.config.checkpoint.store.is_none() {
-        let text = "this sink sends events and may not be able to store a checkpoint; if a run \
-                    reports that, set checkpoint.store";
-        report.add(Finding::bad("checkpoint", "", Level::Warning, text))?;
+        let text = Message::new("this sink sends events and may not be able to store a checkpoint")
+            .advise_with(
+                "if a run reports that, set {}",
+                [setting("checkpoint.store")],
+            );
+        report.add(Finding::new("checkpoint", "", Level::Warning, text))?;
     }
     let stored = stored.as_deref();
     if sends_events
         && forecast.spec.keeps_ledger()
         && let Some(error) = SinkLedger::locate(deployment)?.refuses_events(stored).await
     {
-        report.add(check::failed("checkpoint", "", &error))?;
+        report.add(failed("checkpoint", "", &error))?;
         return Ok(None);
     }
     let found = stored.and_then(|stored| Checkpoint::parse(stored, &forecast.config.sink_id).ok());
@@ -109,7 +114,7 @@ pub(super) async fn check(
             .check_environment(forecast.objects[0].environment.as_deref())
             .and_then(|()| admit(found, &forecast.spec.settings().schema))
     {
-        report.add(check::failed("checkpoint", "", &error.into()))?;
+        report.add(failed("checkpoint", "", &error.into()))?;
         return Ok(None);
     }
     if let Some(stored) = stored
@@ -124,17 +129,17 @@ pub(super) async fn check(
             "it is missing or does not match the checkpoint, so a gap cannot be resynced until a \
              run has rebuilt it"
         };
-        report.add(Finding::bad("ledger", "", Level::Warning, text))?;
+        report.add(Finding::new("ledger", "", Level::Warning, text))?;
         forecast.ledger = LedgerState::Invalid;
     }
-    let (findings, resumes) = check::check_checkpoint(forecast, stored, views);
+    let (findings, resumes) = check_checkpoint(forecast, stored, views);
     report.extend(findings)?;
     Ok(resumes)
 }
 
 /// Reports that `error` has kept the sink from being opened, so there is no frontier to resume from.
-fn not_open(report: &mut Report, error: impl ToString) -> Result<Option<Frontier>, Failure> {
-    report.add(Finding::bad("target", "", Level::Error, error))?;
+fn not_open(report: &mut Report, error: impl Into<Message>) -> Result<Option<Frontier>, Failure> {
+    report.add(Finding::new("target", "", Level::Error, error))?;
     report.skipped(&["checkpoint"], "the sink is not open")?;
     Ok(None)
 }

@@ -3,7 +3,7 @@
 use bytesize::ByteSize;
 use mz_sink_compare::verification::MAX_STARTUP_BYTES;
 use mz_sink_core::slice::Size;
-use mz_sink_preflight::{Finding, Level};
+use mz_sink_message::{Finding, Level, Message, setting};
 
 use crate::deployment::Deployment;
 use crate::verify::{checks_at_start, is_enabled};
@@ -16,19 +16,20 @@ const DAY_SECONDS: f64 = 86_400.0;
 /// enabled. `size` is the total size of all views, if known.
 pub(super) fn check(deployment: &Deployment, size: Option<Size>) -> Option<Finding> {
     let settings = &deployment.config.verify;
-    let warning = |text: &str| Some(Finding::bad(CHECK, "", Level::Warning, text));
+    let warning = |text: Message| Some(Finding::new(CHECK, "", Level::Warning, text));
     if !is_enabled(deployment) && !settings.repair {
         return None;
     }
     if !deployment.can_read_back() {
         return warning(
-            "this sink cannot read its target back, so nothing is compared; add `list` to the sink, \
-             or remove [verify]",
+            Message::new("this sink cannot read its target back, so nothing is compared")
+                .advise("add `list` to the sink, or remove [verify]"),
         );
     }
     if !is_enabled(deployment) {
         return warning(
-            "verify.repair acts only after a suspicion or known damage; set verify.interval",
+            Message::new("verify.repair acts only after a suspicion or known damage")
+                .advise_with("set {}", [setting("verify.interval")]),
         );
     }
     let is_small = size.is_none_or(|size| size.bytes <= MAX_STARTUP_BYTES);

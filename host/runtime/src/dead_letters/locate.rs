@@ -116,7 +116,7 @@ fn fall_back(
         return Err(error);
     }
     let message = error.message().clone().after(format!("{DOUBT}: "));
-    let doubt = Failure::failed_with(error.code(), message.clone());
+    let doubt = Failure::failed(error.code(), message.clone());
     let mut keys = other_partitions(&presumed.config)?;
     keys.retain(|(key, _)| !(key.ends_with("@replaced") || is_retired_key(key)));
     if let Some(own) = &presumed.config.provenance.dead_letters

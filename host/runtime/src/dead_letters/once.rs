@@ -47,7 +47,7 @@ pub(crate) fn check(config: &Config, rejected: u64, expected: &Expected) -> Resu
              them up with {}",
             [command("dlq list"), command_with("dlq replay", ["--all"]), command_with("dlq discard", ["--all"])],
         );
-        return Err(Failure::incomplete_with("undelivered", message));
+        return Err(Failure::incomplete("undelivered", message));
     }
     if !stored.is_empty() {
         let count = stored.len();

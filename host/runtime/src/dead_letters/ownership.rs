@@ -10,6 +10,7 @@ use mz_sink_checkpoints::{DeadLetterTable, DeadLetterTableError};
 use mz_sink_config::Config;
 use mz_sink_core::owner::Stamp;
 use mz_sink_core::session::SessionError;
+use mz_sink_message::Message;
 
 use super::store::{list, table_at};
 use crate::failure::unreachable_store;
@@ -26,13 +27,13 @@ pub(crate) fn in_table<T>(
     let mut table = table_at(config, key).map_err(|failure| unusable(failure.text()))?;
     let result = table.as_mut().map(action).transpose();
     result.map_err(|error| match error {
-        DeadLetterTableError::Unavailable(_) => unreachable_store("dead-letter", error.to_string()),
+        DeadLetterTableError::Unavailable(_) => unreachable_store("dead-letter", error.message()),
         _ => unusable(error),
     })
 }
 
 fn unusable(reason: impl ToString) -> SessionError {
-    SessionError::DeadLetterStore(reason.to_string())
+    SessionError::DeadLetterStore(Message::new(reason))
 }
 
 /// Returns the path of the owner stamp beside the dead-letter file, or `None` if `dead_letter.path`
@@ -72,10 +73,14 @@ pub(crate) fn stamp(config: &Config) -> Result<Option<Stamp>, SessionError> {
     };
     let stamp = json.and_then(|json| Ok(serde_json::from_str(&json)?));
     stamp.map_err(|error| {
-        unusable(format!(
-            "the owner of the dead letters cannot be read from {place}: {error}; restore that entry, \
-             or delete it if no other sink with this id uses the store"
-        ))
+        unusable(
+            Message::new(format!(
+                "the owner of the dead letters cannot be read from {place}: {error}"
+            ))
+            .advise(
+                "restore that entry, or delete it if no other sink with this id uses the store",
+            ),
+        )
     })
 }
 

@@ -95,10 +95,10 @@ pub(crate) fn table_at(config: &Config, key: &str) -> Result<Option<DeadLetterTa
 }
 
 pub(crate) fn table_failure(error: DeadLetterTableError) -> Failure {
-    Failure::failed_with("dead-letter", error.message())
+    Failure::failed("dead-letter", error.message())
 }
 
 /// Converts an error of the dead-letter file to a [`Failure`].
 pub fn file_failure(error: LetterFileError) -> Failure {
-    Failure::failed_with("dead-letter", error.message())
+    Failure::failed("dead-letter", error.message())
 }

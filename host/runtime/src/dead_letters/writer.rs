@@ -11,8 +11,8 @@ use mz_sink_core::duplicates::ResolvedViolations;
 use mz_sink_core::types::Guarantee;
 use mz_sink_driver::{Amendment, DeadLetters, FileDeadLetters, LogDeadLetters};
 
-use super::NO_STORE;
 use super::delivered::open::OpenKeys;
+use super::no_store;
 use super::store::table;
 use crate::failure::Failure;
 use crate::state::State;
@@ -51,7 +51,7 @@ impl WorkerDeadLetters {
             && !state.is_borrowed()
         {
             FileDeadLetters::open(&path, limit, log.clone())
-                .map_err(|error| config.wrong("dead_letter.path", error))?;
+                .map_err(|error| config.wrong("dead_letter.path", error.message()))?;
         }
         table(config)?;
         Ok(Self {
@@ -98,7 +98,7 @@ struct NoStore(LogDeadLetters);
 impl DeadLetters for NoStore {
     fn keep(&self, refused: &Refused<'_>) -> io::Result<u64> {
         self.0.keep(refused)?;
-        Err(io::Error::other(format!("dead_letter.path {NO_STORE}")))
+        Err(io::Error::other(no_store().after("dead_letter.path ")))
     }
 
     /// Only logs a duplicated key, because its dead letter would hold no row.

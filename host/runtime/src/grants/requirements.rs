@@ -5,7 +5,7 @@ use std::sync::{Mutex, PoisonError};
 
 use mz_sink_builtins::Builtin;
 use mz_sink_config::parse_url;
-use mz_sink_preflight::Level;
+use mz_sink_message::Level;
 use mz_sink_sandbox::Inspection;
 use serde_json::Value;
 use sha2::{Digest, Sha256};

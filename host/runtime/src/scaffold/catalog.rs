@@ -6,10 +6,10 @@ use mz_sink_core::catalog::{CatalogError, Object, ObjectRef, split_name};
 use mz_sink_core::session::SessionError;
 use mz_sink_core::statements;
 use mz_sink_driver::{Source as _, look_up};
-use mz_sink_message::{Message, shell_word};
+use mz_sink_message::shell_word;
 
 use super::source::{SourceObject, keys_by_source, sql_name};
-use super::{PASSWORD, URL, bad_flag, bad_flag_with, variable};
+use super::{PASSWORD, URL, bad_flag, variable};
 use crate::deployment::connect_options;
 use crate::failure::Failure;
 use crate::materialize::Materialize;
@@ -33,7 +33,6 @@ pub(super) fn missing_url(flag: &str) -> Failure {
         .advise("set it to postgres://USER@HOST:6875/materialize")
 }
 
-#[allow(clippy::disallowed_methods, reason = "released `OptionsError`")]
 pub(super) fn options_from_environment() -> Result<ConnectOptions, Failure> {
     let url = variable(URL).ok_or_else(|| missing_url("--from"))?;
     let names = Names {
@@ -41,12 +40,12 @@ pub(super) fn options_from_environment() -> Result<ConnectOptions, Failure> {
         password: PASSWORD.into(),
     };
     ConnectOptions::parse(names, &url, variable(PASSWORD))
-        .map_err(|error| bad_flag_with(Message::parse(&error.to_string())))
+        .map_err(|error| bad_flag(error.message()))
 }
 
 fn failure(error: impl Into<SessionError>) -> Failure {
     let error = error.into();
-    Failure::failed_with(error.code(), error.message())
+    Failure::failed(error.code(), error.message())
 }
 
 pub(super) struct Catalog {
@@ -142,7 +141,7 @@ impl Catalog {
         {
             let remedy = format!("try --from {}", shell_word(&similar));
             let message = CatalogError::unknown(name).advise(remedy);
-            return Failure::failed_with(SessionError::from(error).code(), message);
+            return Failure::failed(SessionError::from(error).code(), message);
         }
         failure(error)
     }

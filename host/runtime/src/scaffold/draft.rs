@@ -9,7 +9,7 @@ use mz_sink_message::{Message, setting};
 use mz_sink_sandbox::Inspection;
 
 use super::grants::{self, Resolve};
-use super::{Overrides, bad_flag, bad_flag_with};
+use super::{Overrides, bad_flag};
 use crate::deployment::check_operator_settings;
 use crate::state::address;
 use crate::{Failure, fetch, load};
@@ -57,7 +57,7 @@ impl<'a> Draft<'a> {
         let applied =
             self.overrides
                 .apply(&mut document, &self.targets, &schema.unwrap_or_default());
-        applied.map_err(bad_flag_with)?;
+        applied.map_err(bad_flag)?;
         Ok(document)
     }
 
@@ -194,8 +194,7 @@ pub(super) async fn inspect(
 ) -> Result<Inspection, Failure> {
     let (file, _temporary) = fetch::scoped(component, Some(config)).await?;
     let inspection = load::component(&file, config, None)?.inspect().await;
-    let inspection =
-        inspection.map_err(|error| Failure::usage_with("component", error.message()))?;
+    let inspection = inspection.map_err(|error| Failure::usage("component", error.message()))?;
     mz_sink_config::check_schema(&inspection.config_schema)?;
     Ok(inspection)
 }
@@ -204,8 +203,8 @@ fn check_secret(config: &Config, name: &str) -> Result<(), ConfigError> {
     // Do not show the variable's name in the error: if the user typed `--secret NAME=$VARIABLE`,
     // the shell has put the secret itself in its place.
     let value = config.secret(name).map_err(|_| {
-        let message =
-            "its environment variable is unset or empty; set it, and pass its name without $";
+        let message = Message::new("its environment variable is unset or empty")
+            .advise("set it, and pass its name without $");
         config.wrong(&format!("secrets.{name}.env"), message)
     })?;
     let sendable = config.secrets_by(|_| Ok(String::new()))?;
@@ -218,15 +217,17 @@ fn check_secret(config: &Config, name: &str) -> Result<(), ConfigError> {
         template: secret.template,
     };
     let checked = Secret::new(secret.name, value, &binding);
-    checked.map(drop).map_err(|error| config.refused(error))
+    checked
+        .map(drop)
+        .map_err(|error| config.refused(error.message()))
 }
 
 /// Converts a configuration error, naming the flag that caused it, if any.
 fn blame(document: &Document, error: ConfigError) -> Failure {
     if let Some(name) = error.unknown_section()
-        && let Some(flag) = document.flag_for(name)
+        && let Some(flag) = document.flag_for(&name)
     {
-        let problem = Violation::invalid(name, "there is no such section");
+        let problem = Violation::invalid(&name, "there is no such section");
         return bad_flag(with_flag(flag, &problem))
             .advise(format!("for a setting of the component, write sink.{name}"));
     }
@@ -236,7 +237,6 @@ fn blame(document: &Document, error: ConfigError) -> Failure {
 
 /// Converts `error` to a [`Failure`] that names the flags that caused `violations`. If no flag
 /// caused any of them, adds a remedy for each missing setting instead.
-#[allow(clippy::disallowed_methods, reason = "released `ConfigError`")]
 fn blame_all(document: &Document, violations: &[Violation], error: ConfigError) -> Failure {
     let flag = |violation: &Violation| {
         violation
@@ -251,16 +251,15 @@ fn blame_all(document: &Document, violations: &[Violation], error: ConfigError) 
     }
     let problems = violations.iter().map(|violation| match flag(violation) {
         Some(flag) => with_flag(flag, violation),
-        None => violation.text.clone(),
+        None => violation.to_message(),
     });
-    // The text of a `ConfigError` includes its remedy, so parse it to separate the two.
-    bad_flag_with(Message::parse(&Vec::from_iter(problems).join("; ")))
+    bad_flag(problems.reduce(Message::and).unwrap_or_default())
 }
 
-fn with_flag(flag: &str, violation: &Violation) -> String {
+fn with_flag(flag: &str, violation: &Violation) -> Message {
     if flag.ends_with(&violation.field) {
-        format!("{flag}: {}", violation.message)
+        violation.message.clone().after(format!("{flag}: "))
     } else {
-        format!("{flag}: {}", violation.text)
+        violation.to_message().after(format!("{flag}: "))
     }
 }

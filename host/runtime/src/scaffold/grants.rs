@@ -4,10 +4,9 @@ use std::net::{IpAddr, ToSocketAddrs};
 
 use mz_sink_config::{Config, Document};
 use mz_sink_http::{AddressRules, HttpGrant, HttpPolicy, PolicyError, is_metadata, private_range};
-use mz_sink_message::Message;
 use url::{Host, Url};
 
-use super::{bad_flag, bad_flag_with};
+use super::bad_flag;
 use crate::Failure;
 use crate::escape::without_tokens;
 
@@ -19,9 +18,8 @@ pub(super) fn system_resolver(name: &str) -> Vec<IpAddr> {
     found.map(|address| address.ip()).collect()
 }
 
-#[allow(clippy::disallowed_methods, reason = "released `PolicyError`")]
 fn bad_grant(error: &PolicyError) -> Failure {
-    bad_flag_with(Message::parse(&error.to_string()))
+    bad_flag(error.message())
 }
 
 /// Checks that a URL can be granted.
@@ -74,9 +72,7 @@ pub(super) fn grant_private_ranges(
         ranges.dedup();
         if !ranges.is_empty() {
             let key = ["grants", "http", &index.to_string(), "private"];
-            document
-                .set(flag, &key, ranges.into())
-                .map_err(bad_flag_with)?;
+            document.set(flag, &key, ranges.into()).map_err(bad_flag)?;
         } else if addresses.is_empty() {
             notes.push(format!(
                 "note     {name} does not resolve now, so no private range is granted for it"

@@ -5,6 +5,7 @@ use std::path::Path;
 
 use mz_sink_builtins::Protocol;
 use mz_sink_config::{ComponentPlace, Document, Violation};
+use mz_sink_message::Message;
 
 use super::declaration::{expected_protocol, imports};
 use super::draft::{Draft, inspect};
@@ -31,9 +32,12 @@ pub async fn missing_settings(
     let missing = find_missing(&draft, document, component).await?;
     let is_related =
         |violation: &Violation| violation.is_missing && violation.field.starts_with(field);
-    let all = Vec::from_iter(missing.iter().map(|violation| violation.text.as_str())).join("; ");
+    let all = missing
+        .iter()
+        .map(Violation::to_message)
+        .reduce(Message::and)?;
     (missing.len() > 1 && missing.iter().any(is_related)).then(|| {
-        Failure::usage("config", format!("{}: {all}", path.display()))
+        Failure::usage("config", all.after(format!("{}: ", path.display())))
             .advise("add them, or start from the output of `mz-wasm-sink example-config SINK`")
     })
 }

@@ -8,7 +8,7 @@ use serde_json::Value as Schema;
 use toml::Value;
 
 use super::assignment::Assignment;
-use super::{bad_flag, bad_flag_with, grants};
+use super::{bad_flag, grants};
 use crate::Failure;
 
 /// The configuration sections that refer to host-only secrets, in their `secret` and `*_secret`
@@ -181,7 +181,7 @@ impl Overrides {
     pub fn edit(&self, text: &str, path: &std::path::Path) -> Result<String, Failure> {
         let mut document = Document::parse(text, path)?;
         let applied = self.apply(&mut document, &[], &Schema::Null);
-        applied.map_err(bad_flag_with)?;
+        applied.map_err(bad_flag)?;
         Ok(document.text())
     }
 

@@ -9,13 +9,14 @@ use mz_sink_config::{ComponentPlace, Config, Document};
 use mz_sink_core::catalog::ObjectRef;
 use mz_sink_core::statements::identifier;
 use mz_sink_core::types::{Envelope, Guarantee};
+use mz_sink_message::Message;
 use mz_sink_sandbox::Inspection;
 use toml::Value;
 
 use super::catalog::missing_url;
 use super::draft::{Configured, Draft, inspect};
 use super::source::{SourceObject, View, keys_by_source};
-use super::{Overrides, Scaffold, URL, bad_flag, bad_flag_with, grants, portable_name, variable};
+use super::{Overrides, Scaffold, URL, bad_flag, grants, portable_name, variable};
 use crate::{Failure, load, state};
 
 /// The command-line flags that describe a sink without a configuration file.
@@ -121,7 +122,7 @@ impl Request<'_> {
             configured
                 .document
                 .set(flag, &setting, "resync".into())
-                .map_err(bad_flag_with)?;
+                .map_err(bad_flag)?;
             configured.config = draft.parse(&configured.document)?;
             let note = "note     the source is large, so source.on_history_loss is \"resync\"";
             configured.summary.push(note.into());
@@ -131,7 +132,7 @@ impl Request<'_> {
             let set = configured
                 .document
                 .set(flag, &["source", "typed_values"], true.into());
-            set.map_err(bad_flag_with)?;
+            set.map_err(bad_flag)?;
             configured.config = draft.parse(&configured.document)?;
         }
         let provenance = &mut configured.config.provenance;
@@ -189,7 +190,7 @@ impl Request<'_> {
             configured
                 .document
                 .set("--to", &["checkpoint", "store"], store.into())
-                .map_err(bad_flag_with)?;
+                .map_err(bad_flag)?;
             configured.config = draft.parse(&configured.document)?;
         }
         Ok((draft, configured))
@@ -216,7 +217,9 @@ impl Request<'_> {
         // because a relative path would be resolved against that file.
         let component = match self.component {
             ComponentPlace::File(file) if self.path.parent() != Some(Path::new("")) => {
-                ComponentPlace::File(std::path::absolute(file).map_err(bad_flag)?)
+                ComponentPlace::File(
+                    std::path::absolute(file).map_err(|error| bad_flag(Message::new(error)))?,
+                )
             }
             other => other.clone(),
         };

@@ -8,7 +8,7 @@ use mz_sink_driver::{Sink as _, Source as _, look_up, open_keeping_keys};
 use mz_sink_sandbox::Inspection;
 
 use super::names::PROBE_TIMEOUT;
-use super::{Configured, Request, bad_flag_with};
+use super::{Configured, Request, bad_flag};
 use crate::{Deployment, Failure, previous_rows};
 
 impl Request<'_> {
@@ -81,7 +81,7 @@ impl Configured {
             return Ok(());
         }
         let set = self.document.set("--typed-values", &key, true.into());
-        set.map_err(bad_flag_with)
+        set.map_err(bad_flag)
     }
 }
 

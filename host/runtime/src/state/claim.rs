@@ -28,10 +28,13 @@ use crate::escape::one_line;
 
 fn unwritable(path: &Path) -> impl FnOnce(io::Error) -> SessionError {
     move |error| {
-        SessionError::Ledger(format!(
-            "the sink's state cannot be copied to {}: {error}",
-            path.display()
-        ))
+        SessionError::Ledger(
+            format!(
+                "the sink's state cannot be copied to {}: {error}",
+                path.display()
+            )
+            .into(),
+        )
     }
 }
 
@@ -231,7 +234,7 @@ impl State {
             && borrowed.take().is_some()
         {
             let copied = self.ledger_file.copy_to(own);
-            copied.map_err(|error| SessionError::Ledger(error.to_string()))?;
+            copied.map_err(|error| SessionError::Ledger(error.message()))?;
             self.ledger_file.set_path(own);
         }
         if let Some(Location { own, borrowed }) = &mut taken.dead_letters {

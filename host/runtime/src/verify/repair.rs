@@ -126,7 +126,7 @@ pub async fn repair(
     }
     withheld.map_or(Ok(repaired), |cause| {
         let problem = Message::new("the repair leaves extra rows in the target");
-        Err(Failure::failed_with("different", cause.advise(problem)))
+        Err(Failure::failed("different", cause.advise(problem)))
     })
 }
 

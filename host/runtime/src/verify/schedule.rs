@@ -14,6 +14,7 @@ use mz_sink_compare::verification::{
 };
 use mz_sink_driver::Progress;
 use mz_sink_driver::timers::shortened;
+use mz_sink_message::Message;
 use mz_sink_scheduler::Share;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, oneshot, watch};
@@ -179,7 +180,7 @@ impl Verifier {
         let is_requested = self.cycle.config.verify.is_requested();
         let is_wrong = last.has_damaged_rows() || (is_requested && last.differences() > 0);
         if is_complete && is_wrong {
-            return Err(Failure::failed_with("different", last.message()));
+            return Err(Failure::failed("different", last.message()));
         }
         Ok(is_complete)
     }
@@ -328,7 +329,7 @@ impl Verifier {
             })
         });
         done.await.unwrap_or_else(|error| {
-            let error = Failure::failed("panicked", error);
+            let error = Failure::failed("panicked", Message::new(error));
             self.cycle.fail(self.cycle.last(), &error);
             true
         })

@@ -231,7 +231,7 @@ impl Run<'_> {
         {
             let failure = batch::Failure {
                 code: "target".into(),
-                message: finding.text,
+                message: finding.message,
                 retry_after_ms: None,
             };
             return Outcome::Failed(SessionError::of_sink("open", SinkError::Permanent(failure)));
@@ -247,7 +247,7 @@ impl Run<'_> {
         let message = error.message();
         tracing::warn!(message = message.logged(), sink_id = %deployment.config.sink_id);
         self.progress.begin();
-        self.progress.mention_message(error.code(), message);
+        self.progress.mention(error.code(), message);
         let shutdown = &mut self.shutdown;
         tokio::select! {
             () = fall_through::wait(deployment, name) => true,
@@ -286,7 +286,7 @@ impl Run<'_> {
         }
         match self.progress.verification() {
             Some(last) if !last.leftovers.is_empty() => {
-                Err(Failure::failed_with("different", last.message()))
+                Err(Failure::failed("different", last.message()))
             }
             _ => Ok(true),
         }
@@ -350,7 +350,7 @@ fn log_start(worker: &Worker, state: &State) {
     let warnings = config.limits.warnings(machine::memory());
     let of_config = config.warnings().chain(config.unset_variables());
     for warning in warnings.iter().cloned().chain(of_config) {
-        tracing::warn!(sink_id = %config.sink_id, "{warning}");
+        tracing::warn!(message = warning.logged(), sink_id = %config.sink_id);
     }
     for warning in route::schema_warnings(config, &inspection.name) {
         tracing::warn!(message = warning.logged(), sink_id = %config.sink_id);

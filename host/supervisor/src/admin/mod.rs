@@ -10,7 +10,6 @@ use mz_sink_admin::{
     Access, Admin, Listening, RecentLog, Scope, Setting, SinkInfo, Tls, Token, serve_socket,
     serve_tcp, serve_tls, socket_folder,
 };
-use mz_sink_message::Message;
 use mz_sink_runtime::{Deployment, Worker};
 
 pub(crate) use operations::deployed;
@@ -57,17 +56,16 @@ pub fn settings(settings: Vec<config::tenants::Setting>) -> Vec<Setting> {
 ///
 /// # Errors
 /// Returns an error if one cannot be read, or is too short.
-#[allow(clippy::disallowed_methods, reason = "released `WeakToken`")]
 pub fn tokens(settings: &config::Admin) -> Result<Vec<Token>, Failure> {
     let tokens = settings.tokens.iter();
     let tokens = tokens.map(|(who, source)| {
         let value = source.read(&|name| std::env::var(name).ok());
         let token = value.and_then(|value| {
-            Token::new(who, Scope::Operator, &value).map_err(|error| error.to_string())
+            Token::new(who, Scope::Operator, &value).map_err(|error| error.message())
         });
         token.map_err(|text| {
-            let message = Message::parse(&format!("admin.tokens.{who}: {text}"));
-            Failure::usage_with("config", message)
+            let message = text.after(format!("admin.tokens.{who}: "));
+            Failure::usage("config", message)
         })
     });
     tokens.collect()
@@ -78,7 +76,6 @@ pub fn tokens(settings: &config::Admin) -> Result<Vec<Token>, Failure> {
 ///
 /// # Errors
 /// Returns an error if something that is set cannot be used.
-#[allow(clippy::disallowed_methods, reason = "released `SocketError`")]
 pub async fn listen(
     settings: &config::Admin,
     access: Access,
@@ -94,8 +91,8 @@ pub async fn listen(
         Some(path) => serve_socket(admin.clone(), path)
             .await
             .map_err(|error| {
-                let message = Message::parse(&format!("admin.socket: {error}"));
-                Failure::usage_with("config", message)
+                let message = error.message().after("admin.socket: ");
+                Failure::usage("config", message)
             })
             .map(Some)?,
         None => {

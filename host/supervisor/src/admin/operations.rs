@@ -8,6 +8,7 @@ use mz_sink_admin::recovery::{Command, CommandResult};
 use mz_sink_admin::{Fleet, Name, Operations, Problem, Record, Upload, Work};
 use mz_sink_config::tenants::TenantSink;
 use mz_sink_config::{ComponentPlace, Config};
+use mz_sink_message::Message;
 use mz_sink_runtime::deployment::{Accounting, LoadedComponent};
 use mz_sink_runtime::escape::one_line;
 use mz_sink_runtime::last_failure;
@@ -130,7 +131,8 @@ impl SinkOperations {
 }
 
 fn unusable() -> Problem {
-    let text = "this sink's configuration is currently invalid; see its status or the log";
+    let text = Message::new("this sink's configuration is currently invalid")
+        .advise("see its status or the log");
     Problem::conflict("unusable", text)
 }
 
@@ -157,8 +159,8 @@ impl Operations for SinkOperations {
         let sinks = lock(&self.sinks);
         let deployed = sinks.get(&sink.name).ok_or_else(unusable)?;
         if deployed.is_pause_declared {
-            let text =
-                "this sink is a Kubernetes resource; set its spec.state to paused or running";
+            let text = Message::new("this sink is a Kubernetes resource")
+                .advise("set its spec.state to paused or running");
             return Err(Problem::conflict("kubernetes", text));
         }
         if let Some(path) = &deployed.pause_file {
@@ -184,7 +186,7 @@ impl Operations for SinkOperations {
         Box::pin(async move {
             let sink = self.admit(&name, false)?;
             let read = tokio::task::spawn_blocking(move || last_failure::read(&sink.config)).await;
-            let read = read.map_err(|error| Problem::failed("panicked", error))?;
+            let read = read.map_err(|error| Problem::failed("panicked", error.to_string()))?;
             let found = read
                 .map_err(|failure| Problem::conflict(failure.code(), one_line(failure.text())))?;
             Ok(serde_json::json!(found))

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use mz_sink_admin::recovery::{ActionError, Command, MAX_DIFFERENCES, VERIFY_MEMORY};
 use mz_sink_admin::{Name, Problem, Record};
-use mz_sink_message::setting;
+use mz_sink_message::{Message, setting};
 use mz_sink_runtime::escape::one_line;
 use mz_sink_runtime::{Failure, dead_letters};
 use serde_json::{Value, json};
@@ -53,8 +53,8 @@ impl SinkOperations {
             }
         } else if let Some(Value::String(message)) = result.get_mut("message") {
             message.push_str(
-                " Another pod runs this sink: if the sink or its update has failed, restart it \
-                 with the annotation sink.materialize.com/restart.",
+                " Another pod runs this sink: if the sink or its update has failed, restart it with the \
+                 annotation sink.materialize.com/restart.",
             );
         }
         Ok(result)
@@ -122,7 +122,7 @@ fn prepare(SinkSpec { config, .. }: &SinkSpec, command: &mut Command) -> Result<
         .dir
         .iter()
         .try_for_each(std::fs::create_dir_all);
-    created.map_err(|error| Failure::failed("spill", error))
+    created.map_err(|error| Failure::failed("spill", error.to_string()))
 }
 
 /// Runs work on a blocking thread. It is cancelled at shutdown, and when the future is dropped.
@@ -146,7 +146,12 @@ async fn blocking<T: Send + 'static>(
             )
         })
     });
-    let panicked = |_| Problem::failed("panicked", "the action failed; see the log");
+    let panicked = |_| {
+        Problem::failed(
+            "panicked",
+            Message::new("the action failed").advise("see the log"),
+        )
+    };
     let done = done.await.map_err(panicked)?;
     done.map_err(|failure| {
         let problem = Problem::conflict(failure.code(), one_line(failure.text()));
@@ -170,7 +175,8 @@ impl HoldGuard {
         };
         if tokio::time::timeout(STOPS_WITHIN, stops).await.is_err() {
             let text =
-                "the sink did not stop in time because a write is still running; try again later";
+                Message::new("the sink did not stop in time because a write is still running")
+                    .advise("try again later");
             return Err(Problem::conflict("busy", text));
         }
         Ok(guard)

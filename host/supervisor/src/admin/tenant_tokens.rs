@@ -113,7 +113,7 @@ pub(crate) fn add_tenant_tokens(tokens: &mut Vec<Token>, listing: &Listing) -> V
                 token.map_err(|error| error.to_string())
             }
             Identity::Unreadable(..) => match first.source.read(&env) {
-                Err(error) => Err(error),
+                Err(error) => Err(error.to_string()),
                 // The token was written after the first read. The next listing will pick it up.
                 Ok(_) => continue,
             },

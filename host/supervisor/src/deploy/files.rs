@@ -19,6 +19,7 @@ use mz_sink_admin::Problem;
 use mz_sink_config::input;
 use mz_sink_config::tenants::SinkName;
 use mz_sink_files::{Durability, Mode};
+use mz_sink_message::Message;
 use sha2::{Digest, Sha256};
 
 #[derive(Clone)]
@@ -44,8 +45,10 @@ impl SinkFiles {
             return Err(Problem::conflict("not-writable", text));
         }
         if files.has_other_spelling() {
-            let text = "another sink's name differs only in case, which this file system ignores; \
-                        use that spelling or another name";
+            let text = Message::new(
+                "another sink's name differs only in case, which this file system ignores",
+            )
+            .advise("use that spelling or another name");
             return Err(Problem::conflict("not-writable", text));
         }
         Ok(files)
@@ -226,10 +229,11 @@ pub(super) async fn blocking<T: Send + 'static>(
                 }
                 _ => "contact the operator",
             };
-            let text = format!(
-                "the sink's files cannot be changed: {}; {advice}",
+            let text = Message::new(format!(
+                "the sink's files cannot be changed: {}",
                 error.kind()
-            );
+            ))
+            .advise(advice);
             Problem::conflict("not-writable", text)
         })
 }

@@ -21,7 +21,7 @@ use mz_sink_admin::recovery::ActionError;
 use mz_sink_admin::{Fleet, Name, Problem, Record, Upload};
 use mz_sink_config::ComponentPlace;
 use mz_sink_config::tenants::{Listing, Proposal, SinkName, TenantSink};
-use mz_sink_message::{Audience, Form, Message};
+use mz_sink_message::{Audience, Form, Message, quoted_setting};
 use mz_sink_runtime::escape::one_line;
 use mz_sink_runtime::preparation::{self, Level};
 use mz_sink_runtime::{Builtin, last_failure};
@@ -115,8 +115,11 @@ impl Deployer {
                     .component_file()
                     .is_some_and(|file| file != current.to_string())
                 {
-                    let text = "`component.file` is not a built-in sink, and was not uploaded; \
-                                pass the file as an argument to `deploy`, or remove the setting";
+                    let text = Message::with(
+                        "{} is not a built-in sink, and was not uploaded",
+                        [quoted_setting("component.file")],
+                    )
+                    .advise("pass the file as an argument to `deploy`, or remove the setting");
                     return Err(Problem::bad_request("component", text).into());
                 }
                 Some(current)
@@ -141,8 +144,10 @@ impl Deployer {
         let files = self.files(&own)?;
         files.settle().await?;
         let Some(previous) = files.read_previous().await? else {
-            let text = "the sink has no previous version, because no deployment has replaced one; \
-                        use `deploy` to change it";
+            let text = Message::new(
+                "the sink has no previous version, because no deployment has replaced one",
+            )
+            .advise("use `deploy` to change it");
             return Err(Problem::conflict("no-previous-version", text).into());
         };
         let switched = match Proposal::new(&self.directory.path, &own, &previous) {
@@ -153,7 +158,7 @@ impl Deployer {
         let (state, warnings) = switched.map_err(|mut error| {
             let prefix = "cannot roll back: ";
             error.problem.detail.insert_str(0, prefix);
-            error.parts = error.parts.map(|message| message.after(prefix).into());
+            error.problem.parts = error.problem.parts.map(|message| message.after(prefix));
             error
         })?;
         self.record_event(name, "rollback", "Rolled back to the previous version");
@@ -283,11 +288,8 @@ impl Deployer {
 
     fn files(&self, name: &SinkName) -> Result<SinkFiles, Problem> {
         if !self.shard.has(name) {
-            let text = format!(
-                "{name} does not belong to shard {}; send the request to the process that runs \
-                 its shard",
-                self.shard
-            );
+            let text = Message::new(format!("{name} does not belong to shard {}", self.shard))
+                .advise("send the request to the process that runs its shard");
             return Err(Problem::conflict("other-shard", text));
         }
         SinkFiles::new(&self.directory.path, name)
@@ -320,9 +322,10 @@ fn referenced(reference: String) -> Result<ComponentPlace, Problem> {
         Ok(image @ ComponentPlace::Image(_)) => Ok(image),
         Ok(ComponentPlace::File(_)) => Err(Problem::bad_request(
             "component",
-            "`reference` is neither a built-in sink nor an image; upload the component instead",
+            Message::new("`reference` is neither a built-in sink nor an image")
+                .advise("upload the component instead"),
         )),
-        Err(error) => Err(Problem::bad_request("component", one_line(&error))),
+        Err(error) => Err(Problem::bad_request("component", error.map_text(one_line))),
     }
 }
 
@@ -332,7 +335,8 @@ fn current_component(
     files: &SinkFiles,
 ) -> Result<ComponentPlace, Problem> {
     let Some(Ok(sink)) = listing.sinks.get(name) else {
-        let text = "the sink has no component yet; upload one, or name a built-in sink or an image";
+        let text = Message::new("the sink has no component yet")
+            .advise("upload one, or name a built-in sink or an image");
         return Err(Problem::bad_request("component", text));
     };
     Ok(match &sink.component {

@@ -59,7 +59,7 @@ pub(super) fn rolled_back(cause: &Failure, undone: &str, is_rollback: bool) -> F
         message.append(code)
     };
     let summary = format!("the sink failed to start, so {undone}: ");
-    Failure::failed_with("rolled-back", message.below(summary))
+    Failure::failed("rolled-back", message.below(summary))
 }
 
 /// The response, worded for the tenant of the sink `name`.
@@ -103,7 +103,7 @@ fn judge(record: &Record, content: u64, is_late: bool) -> Option<Result<(), Fail
         return Some(Ok(()));
     }
     if let Some((_, problem)) = rollout.failed.filter(|(failed, _)| *failed == content) {
-        return Some(Err(Failure::failed_with(&problem.code, rollout.failure)));
+        return Some(Err(Failure::failed(&problem.code, rollout.failure)));
     }
     if record.wish().is_paused {
         // Otherwise a `resume` right after this deployment could start the previous version.
@@ -113,7 +113,7 @@ fn judge(record: &Record, content: u64, is_late: bool) -> Option<Result<(), Fail
     let retries = progress.retries.saturating_sub(started.retries);
     if retries >= PROBATION_RETRIES || is_late && retries > 0 {
         let (error, message) = record.progress.last_message()?;
-        return Some(Err(Failure::failed_with(&error.code, message)));
+        return Some(Err(Failure::failed(&error.code, message)));
     }
     let has_claimed = progress.epoch != started.epoch;
     (is_late && has_claimed || progress.seen.activity == Activity::StandingBy).then_some(Ok(()))

@@ -70,7 +70,7 @@ impl Executor {
         let (_, found) = self.select(vec![id], Access::Read).await?;
         let line = found.first().map(|entry| entry.line.as_str());
         serde_json::from_str(line.unwrap_or_default())
-            .map_err(|error| Failure::failed("dead-letter", error))
+            .map_err(|error| Failure::failed("dead-letter", error.to_string()))
     }
 
     /// Writes the dead letters with these ids to the target. An empty list selects all.
@@ -207,7 +207,7 @@ fn with_ids(mut entries: Vec<Entry>, ids: Vec<String>) -> Result<Vec<Entry>, Fai
             ..Selection::default()
         };
         let found = selection.of(&entries);
-        let found = found.map_err(|error| Failure::usage_with("arguments", error.message()))?;
+        let found = found.map_err(|error| Failure::usage("arguments", error.message()))?;
         selected.extend(found.into_iter().map(|entry| entry.id.clone()));
     }
     entries.retain(|entry| selected.contains(&entry.id));

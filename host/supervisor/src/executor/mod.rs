@@ -70,7 +70,7 @@ struct Sink {
 impl Sink {
     fn component(&self) -> Result<ComponentPlace, Failure> {
         let component = self.component.clone();
-        component.map_err(|message| Failure::usage_with("config", message))
+        component.map_err(|message| Failure::usage("config", message))
     }
 
     async fn deployment(&mut self) -> Result<Deployment, Failure> {

@@ -52,10 +52,11 @@ impl Document {
             return Ok(());
         }
         let message = format!(
-            "the documents were written with different `routing` or `rename` settings: {stored}. \
-             Change them back, or run `mz-wasm-sink resnapshot`"
+            "the documents were written with different `routing` or `rename` settings: \
+                 {stored}"
         );
-        Err(Error::permanent("schema-conflict", message))
+        Err(Error::permanent("schema-conflict", message)
+            .advise("Change them back, or run `mz-wasm-sink resnapshot`"))
     }
 
     /// The forms to store together with `active`, which has the index of each view by the view's name.

@@ -75,11 +75,8 @@ impl Document {
 
     /// The error for a `control_index` that names an unrelated index or alias.
     pub(super) fn name_taken(&self, why: &str) -> Error {
-        let message = format!(
-            "cannot store the checkpoint in `{}`: {why}. If something else uses that name, set \
-             `control_index` to another one",
-            self.alias
-        );
+        let message = format!("cannot store the checkpoint in `{}`: {why}", self.alias);
         Error::permanent("control-index-taken", message)
+            .advise("If something else uses that name, set `control_index` to another one")
     }
 }

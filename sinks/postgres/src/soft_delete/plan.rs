@@ -79,14 +79,16 @@ impl<H: Postgres + Log> TableSink<H> {
             return Ok(adopt);
         }
         let message = format!(
-            "the column {} of the table {} has values that the sink did not write, and they would mark \
-             their rows as deleted. To keep them, set another `soft_delete_column` in [sink]. To let the \
-             sink clear them in the rows that the view has, take a snapshot with `mz-wasm-sink \
-             resnapshot` if the sink has run before, and run {adopt}",
+            "the column {} of the table {} has values that the sink did not write, and they \
+                 would mark their rows as deleted",
             quoted(&column.name),
             table.sql
         );
-        Err(Error::permanent("column-taken", message))
+        Err(Error::permanent("column-taken", message).advise(format!(
+            "To keep them, set another `soft_delete_column` in [sink]. To let the sink clear \
+                 them in the rows that the view has, take a snapshot with `mz-wasm-sink \
+                 resnapshot` if the sink has run before, and run {adopt}"
+        )))
     }
 
     /// Returns the statement after which a column no longer marks deletes. Fails if it marks any row.
@@ -97,12 +99,14 @@ impl<H: Postgres + Log> TableSink<H> {
         let name = quoted(&column.name);
         let purge = table.purge_sql(found, &format!("{name} IS NOT NULL"));
         let message = format!(
-            "the table {} has rows that are marked as deleted in the column {name}. They exist nowhere \
-             else, and a snapshot or repair would now delete them. To keep them, set `soft_delete_column = \
-             {:?}` in [sink]. To discard them, run {purge}",
-            table.sql, column.name
+            "the table {} has rows that are marked as deleted in the column {name}. They \
+                 exist nowhere else, and a snapshot or repair would now delete them",
+            table.sql
         );
-        Err(Error::permanent("marked-rows", message))
+        Err(Error::permanent("marked-rows", message).advise(format!(
+            "To keep them, set `soft_delete_column = {:?}` in [sink]. To discard them, run {purge}",
+            column.name
+        )))
     }
 }
 

@@ -88,8 +88,8 @@ impl FullIndex {
             self.name, table.sql
         );
         let Some(fix) = self.fix else {
-            return Finding::warning(format!(
-                "{problem}; replace it by one with WHERE ({} IS NULL)",
+            return Finding::warning(problem).advise(format!(
+                "replace it by one with WHERE ({} IS NULL)",
                 column.sql
             ));
         };
@@ -139,11 +139,17 @@ impl Table {
             return None;
         }
         let purge = self.purge_sql(found, &format!("{column} < now() - INTERVAL '1 year'"));
-        Some(Finding::warning(format!(
-            "a purge of marked rows in the table {} would also delete or change the rows that refer to them \
-             through the foreign keys {cascading:?}, even rows that are still in their views; recreate \
-             these with ON DELETE NO ACTION, or to purge only rows that nothing refers to, run {purge}",
-            self.sql
-        )))
+        Some(
+            Finding::warning(format!(
+                "a purge of marked rows in the table {} would also delete or change the rows \
+                 that refer to them through the foreign keys {cascading:?}, even rows that are \
+                 still in their views",
+                self.sql
+            ))
+            .advise(format!(
+                "recreate these with ON DELETE NO ACTION, or to purge only rows that nothing \
+                 refers to, run {purge}"
+            )),
+        )
     }
 }

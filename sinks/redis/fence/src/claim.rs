@@ -19,7 +19,7 @@
 use std::collections::BTreeMap;
 
 use mz_sink_guest::redis::Redis;
-use mz_sink_guest::{Error, Level, Log, Result};
+use mz_sink_guest::{Error, Level, Log, Result, wording::report_finding};
 
 use crate::ownership::{ExpiryRule, Owner};
 use crate::pattern::Pattern;
@@ -252,11 +252,12 @@ impl<H: Redis + Log> Write<'_, H> {
                 let key = state_key(&peer.id);
                 return Err(Error::permanent(
                     "redis-denied",
-                    format!(
-                        "the Redis user cannot stop the sink `{id}` to take over its keys; retire that sink with \
-                         --keep-data, or add `~{key} ~{key}:*` to the user's ACL"
-                    ),
-                ));
+                    format!("the Redis user cannot stop the sink `{id}` to take over its keys"),
+                )
+                .advise(format!(
+                    "retire that sink with --keep-data, or add `~{key} ~{key}:*` to the \
+                             user's ACL"
+                )));
             }
             if is_denied && peer.record.is_blind {
                 continue;
@@ -380,15 +381,14 @@ fn refusal(own: &Owner, peer: &Owner, pattern: &Pattern, is_replacing: bool) -> 
         "a sink outside this tenant".into()
     };
     if !is_owned {
-        let message = format!(
-            "{other} is also claiming {keys}; choose another {setting}, or retire that sink"
-        );
+        let message = format!("{other} is also claiming {keys}");
         // The lower id keeps its claim and waits, so exactly one of them continues.
-        return Some(if own.id < peer.id {
+        let error = if own.id < peer.id {
             Error::retryable("keys-owned", message)
         } else {
             Error::permanent("keys-owned", message)
-        });
+        };
+        return Some(error.advise(format!("choose another {setting}, or retire that sink")));
     }
     let advice = if !own.has_authority_over(peer) {
         ""
@@ -401,19 +401,21 @@ fn refusal(own: &Owner, peer: &Owner, pattern: &Pattern, is_replacing: bool) -> 
     } else {
         ", retire that sink, or set sink.existing_keys = \"replace\" to stop it and take over"
     };
-    let message = format!("{other} owns {keys}; choose another {setting}{advice}");
-    Some(Error::permanent("keys-owned", message))
+    let message = format!("{other} owns {keys}");
+    Some(
+        Error::permanent("keys-owned", message).advise(format!("choose another {setting}{advice}")),
+    )
 }
 
 pub(crate) fn displaced(successor: &str) -> Error {
     Error::permanent(
         "displaced",
-        format!(
-            "the sink `{successor}` has taken over keys of this sink; retire this sink and run \
-             `verify --repair` for `{successor}`, or to return the keys, stop and retire `{successor}`, and then \
-             run `resnapshot` for this sink"
-        ),
+        format!("the sink `{successor}` has taken over keys of this sink"),
     )
+    .advise(format!(
+        "retire this sink and run `verify --repair` for `{successor}`, or to return the \
+                 keys, stop and retire `{successor}`, and then run `mz-wasm-sink resnapshot`"
+    ))
 }
 
 /// Reports each permanent error among `results` as a finding, and returns the first error.
@@ -421,9 +423,7 @@ pub fn report_all(host: &impl Log, results: impl Iterator<Item = Result>) -> Res
     let mut first = Ok(());
     for result in results {
         match &result {
-            Err(Error::Permanent(failure)) => {
-                host.log(Level::Error, &failure.message, &[("mz:finding", "")])
-            }
+            Err(Error::Permanent(failure)) => report_finding(host, Level::Error, failure, ""),
             Err(_) => return first.and(result),
             Ok(()) => {}
         }

@@ -144,19 +144,15 @@ pub(crate) fn unless_denied<T>(result: Result<T>) -> Result<Option<T>> {
 
 /// The error for a `problem` that only the hidden peers could explain. `advice` continues its last sentence.
 pub(crate) fn peers_denied(problem: &str, advice: &str) -> Error {
-    let message = format!(
-        "{problem}, and the Redis user cannot check which keys other sinks own; add `+scan {READ_PEERS}` to \
-         its ACL{advice}"
-    );
+    let message = format!("{problem}, and the Redis user cannot check which keys other sinks own");
     Error::permanent("redis-denied", message)
+        .advise(format!("add `+scan {READ_PEERS}` to its ACL{advice}"))
 }
 
 fn unreadable(id: &str) -> Error {
     // Anyone who can write to the database can choose the id.
     let id: String = id.escape_debug().take(128).collect();
-    let message = format!(
-        "cannot parse the ownership record in the hash {KEY_PREFIX}{id}; upgrade this sink if a newer \
-         version wrote the record, or delete the hash"
-    );
+    let message = format!("cannot parse the ownership record in the hash {KEY_PREFIX}{id}");
     Error::permanent(UNREADABLE, message)
+        .advise("upgrade this sink if a newer version wrote the record, or delete the hash")
 }

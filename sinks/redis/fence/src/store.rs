@@ -187,14 +187,15 @@ impl<H: Redis> Store<H> {
         match result {
             Err(error) if is_cross_slot(&error) => Err(Error::permanent(
                 "redis-cross-slot",
-                "the server replied with CROSSSLOT, so it assigns keys to slots in a way that the sink does \
-                 not support; replace the database's custom hashing policy with the Redis or standard one",
-            )),
+                "the server replied with CROSSSLOT, so it assigns keys to slots in a way \
+                     that the sink does not support",
+            )
+            .advise("replace the database's custom hashing policy with the Redis or standard one")),
             Err(error) if is_out_of_memory(&error) => Err(Error::retryable(
                 OUT_OF_MEMORY,
-                "Redis has reached maxmemory, and this batch needs more memory; raise maxmemory, or free \
-                 memory in Redis",
-            )),
+                "Redis has reached maxmemory, and this batch needs more memory",
+            )
+            .advise("raise maxmemory, or free memory in Redis")),
             result => result,
         }
     }
@@ -345,10 +346,10 @@ pub(crate) fn outcome(reply: Reply) -> Result<Vec<Option<String>>> {
     Err(match values.next().flatten().as_deref() {
         Some("ok") => return Ok(values.collect()),
         Some("conflict") => Error::Conflict(values.next().flatten()),
-        Some("retired") => Error::permanent(
-            "retired",
-            "this sink was retired while it was running; restart it to take a new snapshot",
-        ),
+        Some("retired") => {
+            Error::permanent("retired", "this sink was retired while it was running")
+                .advise("restart it to take a new snapshot")
+        }
         Some("displaced") => {
             let record = values.next().flatten().unwrap_or_default();
             let record: Record = serde_json::from_str(&record).unwrap_or_default();
@@ -360,8 +361,9 @@ pub(crate) fn outcome(reply: Reply) -> Result<Vec<Option<String>>> {
         Some("superseded") => superseded(),
         Some("wrong-type") => Error::permanent(
             "not-a-stream",
-            "the stream's key already holds a value of another type; delete that key, or choose another key in sink.streams",
-        ),
+            "the stream's key already holds a value of another type",
+        )
+        .advise("delete that key, or choose another key in sink.streams"),
         _ => unexpected_reply(),
     })
 }

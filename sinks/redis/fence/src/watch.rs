@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use mz_sink_guest::redis::{Command, Redis};
-use mz_sink_guest::{Error, Level, Log, Result};
+use mz_sink_guest::{Error, Level, Log, Result, wording::log_failure, wording::warning};
 
 use crate::peers::UNREADABLE;
 use crate::store::{Cursor, SCAN_COUNT, Store};
@@ -54,8 +54,11 @@ impl<H: Redis + Log> Store<H> {
                     return Ok(true);
                 }
                 // Any tenant can forge its own record, so that must not stop another's sink.
-                let message = "a sink of another tenant also writes this sink's keys; retire it with --keep-data, and run `verify --repair`";
-                self.host.log(Level::Error, message, &[]);
+                let shared = warning(
+                    "a sink of another tenant also writes this sink's keys",
+                    "retire it with --keep-data, and run `mz-wasm-sink verify --repair`",
+                );
+                log_failure(&self.host, Level::Error, &shared, &[]);
             } else if !peer.record.is_verified || peer.record.is_blind {
                 continue;
             }

@@ -175,13 +175,13 @@ pub(super) fn answered<T: DeserializeOwned>(
     let response = response.map_err(|error| unanswered(namespace, error))?;
     if response.status == 200 {
         return serde_json::from_slice(&response.body).map_err(|_| {
-            Trouble::MaybeProcessed(Failure::new(
-                "unexpected-answer",
-                format!(
-                    "namespace `{namespace}`: the response is not in turbopuffer's format. \
-                     Check `base_url`"
-                ),
-            ))
+            Trouble::MaybeProcessed(
+                Failure::new(
+                    "unexpected-answer",
+                    format!("namespace `{namespace}`: the response is not in turbopuffer's format"),
+                )
+                .advise("Check `base_url`"),
+            )
         });
     }
     let (text, genuine) = server_message(&response);
@@ -246,7 +246,7 @@ fn server_message(response: &Response) -> (String, bool) {
 /// Appends `advice` as a sentence of its own, which the CLI prints as help.
 pub(crate) fn with_advice(mut failure: Failure, advice: &str) -> Failure {
     if !advice.is_empty() {
-        failure.message = format!("{}. {advice}", failure.message.trim_end_matches(['.', ' ']));
+        failure = failure.advise(advice);
     }
     failure
 }

@@ -45,13 +45,15 @@ impl<H: Http + Clock + Log> Writes<'_, H> {
             .fall_back(self.client, table, &place.name)?;
         if !has_other_schema && let Err(Trouble::SchemaConflict(failure)) = declared {
             let message = format!(
-                "turbopuffer rejects the configured schema of view `{}`: {}. If you changed `types` or \
-                 `id_type`, change it back; otherwise {}",
-                table.view,
-                failure.message,
-                self.sink.document.start_again()
+                "turbopuffer rejects the configured schema of view `{}`: {}",
+                table.view, failure.message
             );
-            return Err(Error::permanent("schema-conflict", message).into());
+            return Err(Error::permanent("schema-conflict", message)
+                .advise(format!(
+                    "If you changed `types` or `id_type`, change it back; otherwise {}",
+                    self.sink.document.start_again()
+                ))
+                .into());
         }
         let is_option_suspected = declared.is_err() && !table.customized.is_empty();
         let advice = if is_option_suspected {
@@ -107,13 +109,15 @@ fn failed(trouble: Trouble, view: usize, place: &Place, advice: &str) -> Unsent 
         return unsent(trouble, view, place);
     };
     let message = format!(
-        "turbopuffer returned {} for namespace `{}`, even for a test document without row values: {}. \
-         {advice}",
+        "turbopuffer returned {} for namespace `{}`, even for a test document without row \
+             values: {}",
         rejection.status,
         place.name,
         rejection.quoted()
     );
-    Error::permanent(failure.code, message).into()
+    Error::permanent(failure.code, message)
+        .advise(advice)
+        .into()
 }
 
 fn id(table: &Table) -> Value {

@@ -15,7 +15,7 @@
 
 use mz_sink_guest::convergent::{Place, RejectedRow, Unsent};
 use mz_sink_guest::row_loss::{ACCEPT_ADVICE, OnRejectedSnapshot};
-use mz_sink_guest::{Batch, Chunk, Clock, Error, Http, Level, Log, Op, Values};
+use mz_sink_guest::{Batch, Chunk, Clock, Error, Failure, Http, Level, Log, Op, Values};
 use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 
@@ -194,19 +194,26 @@ impl<H: Http + Clock + Log> Writes<'_, H> {
         }
         // One dead letter lets the operator see the server's message.
         run[0].dead_letter().reject(batch)?;
-        let mut message = format!(
-            "turbopuffer rejected {} consecutive rows of view `{}`, so the cause may not be in the rows. \
-             Their stored documents are unchanged, and the first row is a dead letter. Run \
-             `mz-wasm-sink dlq show` for the server's message, fix the cause and restart the sink. If the \
-             rows are at fault, correct or filter them in the view and run `mz-wasm-sink resnapshot`. To \
-             replay dead letters that may fail again, name at most {MAX_FINAL_RUN} at a time",
-            run.len(),
-            self.tables[view].view
-        );
+        let mut failure = Failure::new(
+            "all-rows-rejected",
+            format!(
+                "turbopuffer rejected {} consecutive rows of view `{}`, so the cause may not \
+                     be in the rows. Their stored documents are unchanged, and the first row is \
+                     a dead letter",
+                run.len(),
+                self.tables[view].view
+            ),
+        )
+        .advise(format!(
+            "Run `mz-wasm-sink dlq show` for the server's message, fix the cause and \
+                     restart the sink. If the rows are at fault, correct or filter them in the \
+                     view and run `mz-wasm-sink resnapshot`. To replay dead letters that may \
+                     fail again, name at most {MAX_FINAL_RUN} at a time"
+        ));
         if matches!(run[0].sent, Sent::Row { tombstone: None }) {
-            message += &format!(". {ACCEPT_ADVICE}");
+            failure = failure.advise(ACCEPT_ADVICE);
         }
-        Err(Error::permanent("all-rows-rejected", message))
+        Err(Error::Permanent(failure))
     }
 
     /// Makes dead letters of the confirmed suspects, and hides the older documents of their keys.
@@ -268,11 +275,11 @@ impl<H: Http + Clock + Log> Writes<'_, H> {
             Err(trouble) => return Err(unsent(trouble, view, place)),
         };
         let message = format!(
-            "turbopuffer rejected the tombstone of a deleted or rejected row of view `{}` in namespace \
-             `{}`, {outcome}. Run `mz-wasm-sink dlq show` for the row, fix the cause and restart the \
-             sink, or run `mz-wasm-sink resnapshot` to load the view into a new namespace",
+            "turbopuffer rejected the tombstone of a deleted or rejected row of view `{}` in \
+                 namespace `{}`, {outcome}",
             table.view, place.name
         );
-        Err(Error::permanent("tombstone-rejected", message).into())
+        Err(Error::permanent("tombstone-rejected", message).advise("Run `mz-wasm-sink dlq show` for the row, fix the cause and restart the sink, or run \
+             `mz-wasm-sink resnapshot` to load the view into a new namespace").into())
     }
 }

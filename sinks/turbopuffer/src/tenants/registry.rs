@@ -143,10 +143,11 @@ impl<H: Http + Clock + Log> Registry<'_, H> {
             Some(Registration { id, .. }) => Err(Error::permanent(
                 "damaged-checkpoint",
                 format!(
-                    "document `{id}` of namespace `{}` was not written by this sink: delete it",
+                    "document `{id}` of namespace `{}` was not written by this sink",
                     self.namespace
                 ),
-            )),
+            )
+            .advise("delete it")),
         }
     }
 

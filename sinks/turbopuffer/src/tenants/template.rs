@@ -43,20 +43,25 @@ impl Template<'_> {
             let position = self.column.parse::<usize>().ok()?.checked_sub(1)?;
             view.key.get(position).copied()
         };
-        let problem = match named.or_else(numbered) {
-            None => "does not exist: name a column of the key, or use `{1}` for its first one",
-            Some(column) if !view.key.contains(&column) => {
-                "is not in the key, so a delete could not find its namespace: add it to `key`"
-            }
+        let (problem, remedy) = match named.or_else(numbered) {
+            None => (
+                "does not exist",
+                "name a column of the key, or use `{1}` for its first one",
+            ),
+            Some(column) if !view.key.contains(&column) => (
+                "is not in the key, so a delete could not find its namespace",
+                "add it to `key`",
+            ),
             Some(column) if TenantType::of(&view.columns[column].ty).is_some() => {
                 return Ok(column);
             }
-            Some(_) => "is not a text, an integer or a uuid: cast it in the view",
+            Some(_) => ("is not a text, an integer or a uuid", "cast it in the view"),
         };
         Err(invalid(format!(
             "`namespace` names column `{}` of `{}`, which {problem}",
             self.column, view.name
-        )))
+        ))
+        .advise(remedy))
     }
 }
 

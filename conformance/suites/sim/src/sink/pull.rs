@@ -101,7 +101,7 @@ impl Link {
             self.sim.state().count("a snapshot lost during its write");
         }
         SinkError::Retryable(mz_sink_core::batch::Failure {
-            message: error.to_string(),
+            message: error.clone().into(),
             ..failure("rows-lost")
         })
     }

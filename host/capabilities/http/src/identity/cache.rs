@@ -10,14 +10,17 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use mz_sink_core::retry::RetryPolicy;
+use mz_sink_message::Message;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 use tracing::Instrument as _;
 
 use crate::signing::Scheme;
 
-pub(super) const EXPIRED: &str =
-    "the endpoint issued credentials that have already expired; check the system clock";
+pub(super) fn expired() -> Message {
+    Message::new("the endpoint issued credentials that have already expired")
+        .advise("check the system clock")
+}
 
 const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -42,7 +45,7 @@ pub(super) struct Issued {
 }
 
 /// Fetches credentials. The error says what to fix, and contains no token.
-pub(super) type Fetch = Box<dyn Fn() -> BoxFuture<'static, Result<Issued, String>> + Send + Sync>;
+pub(super) type Fetch = Box<dyn Fn() -> BoxFuture<'static, Result<Issued, Message>> + Send + Sync>;
 
 /// The credentials of one rule. Clones share them.
 #[derive(Clone)]
@@ -62,7 +65,7 @@ struct State {
     next_fetch: Option<Instant>,
     is_fetching: bool,
     /// Why the last fetch failed, if it did.
-    error: Option<String>,
+    error: Option<Message>,
     failures: u32,
     last_forced: Option<Instant>,
 }
@@ -73,7 +76,7 @@ impl State {
         (Instant::now() < *until).then(|| scheme.clone())
     }
 
-    fn record(&mut self, result: Result<Issued, String>) {
+    fn record(&mut self, result: Result<Issued, Message>) {
         let now = Instant::now();
         let pause = match result {
             Ok(Issued { scheme, lifetime }) => {
@@ -117,14 +120,14 @@ impl TokenCache {
     ///
     /// # Errors
     /// Returns the error of the last fetch if there are none.
-    pub(crate) async fn get(&self) -> Result<Arc<dyn Scheme>, String> {
+    pub(crate) async fn get(&self) -> Result<Arc<dyn Scheme>, Message> {
         self.fetch_if_due();
         let usable = self.0.state.borrow().usable();
         if let Some(scheme) = usable {
             return Ok(scheme);
         }
         let (usable, error) = self.settled().await;
-        usable.ok_or_else(|| error.unwrap_or_else(|| EXPIRED.into()))
+        usable.ok_or_else(|| error.unwrap_or_else(expired))
     }
 
     /// Tries to replace a token that a target has refused, perhaps because it was revoked. Returns
@@ -132,7 +135,7 @@ impl TokenCache {
     ///
     /// # Errors
     /// Returns an error if the endpoint is failing, so that the refusal may not be final.
-    pub(crate) async fn replace(&self, refused: Option<&str>) -> Result<bool, String> {
+    pub(crate) async fn replace(&self, refused: Option<&str>) -> Result<bool, Message> {
         self.0.state.send_modify(|state| {
             let is_current = state
                 .usable()
@@ -153,7 +156,7 @@ impl TokenCache {
     }
 
     /// Waits for a running fetch, and returns the usable token and the last error.
-    async fn settled(&self) -> (Option<Arc<dyn Scheme>>, Option<String>) {
+    async fn settled(&self) -> (Option<Arc<dyn Scheme>>, Option<Message>) {
         let mut changes = self.0.state.subscribe();
         // This fails only without a sender, and `self` has one.
         let state = changes.wait_for(|state| !state.is_fetching).await;
@@ -177,14 +180,16 @@ impl TokenCache {
 impl Shared {
     async fn refresh(self: Arc<Self>) {
         let fetch = AssertUnwindSafe((self.fetch)()).catch_unwind();
-        let result = match timeout(FETCH_TIMEOUT, fetch).await {
-            Ok(Ok(result)) => result,
-            Ok(Err(_)) => Err("the request for credentials panicked; report this as a bug".into()),
-            Err(_) => Err(format!(
-                "no credentials arrived within {FETCH_TIMEOUT:?}; check that this machine can \
-                 reach the identity's endpoint"
-            )),
-        };
+        let result =
+            match timeout(FETCH_TIMEOUT, fetch).await {
+                Ok(Ok(result)) => result,
+                Ok(Err(_)) => Err(Message::new("the request for credentials panicked")
+                    .advise("report this as a bug")),
+                Err(_) => Err(Message::new(format!(
+                    "no credentials arrived within {FETCH_TIMEOUT:?}"
+                ))
+                .advise("check that this machine can reach the identity's endpoint")),
+            };
         let rule = &self.rule;
         match &result {
             Ok(Issued { lifetime, .. }) => tracing::debug!(rule, ?lifetime, "obtained credentials"),
@@ -246,7 +251,7 @@ mod tests {
         (TokenCache::new("r", Box::new(fetch)), endpoint)
     }
 
-    async fn token(cache: &TokenCache) -> Result<String, String> {
+    async fn token(cache: &TokenCache) -> Result<String, Message> {
         Ok(cache.get().await?.sent_secret().unwrap().into())
     }
 
@@ -293,7 +298,7 @@ mod tests {
         assert!((50..70).contains(&calls), "{calls}");
         sleep(2 * MINUTE).await;
         for _ in 0..100 {
-            assert_eq!(token(&cache).await.unwrap_err(), "it is down");
+            assert_eq!(token(&cache).await.unwrap_err(), "it is down".into());
         }
         assert_eq!(endpoint.calls.load(Relaxed), calls + 1);
         endpoint.fails.store(false, Relaxed);
@@ -305,7 +310,13 @@ mod tests {
     async fn a_silent_endpoint_times_out() {
         let (cache, endpoint) = cache();
         endpoint.hangs.store(true, Relaxed);
-        assert!(token(&cache).await.unwrap_err().contains("within 10s"));
+        assert!(
+            token(&cache)
+                .await
+                .unwrap_err()
+                .to_string()
+                .contains("within 10s")
+        );
     }
 
     #[tokio::test(start_paused = true)]
@@ -321,7 +332,7 @@ mod tests {
         endpoint.fails.store(true, Relaxed);
         for _ in 0..2 {
             let replaced = cache.replace(Some("token-no-2")).await;
-            assert_eq!(replaced.unwrap_err(), "it is down");
+            assert_eq!(replaced.unwrap_err(), "it is down".into());
         }
         endpoint.fails.store(false, Relaxed);
         sleep(MIN_PAUSE).await;

@@ -1,5 +1,6 @@
 //! The JSON key file of a Google service account, and RS256 with ring.
 
+use mz_sink_message::Message;
 use reqsign_core::Error;
 use reqsign_core::crypto::CryptoProvider;
 use reqsign_google::ServiceAccount;
@@ -12,9 +13,10 @@ use url::Url;
 
 /// Returns the account and its token endpoint, which must be `pinned` if that is set. Errors quote
 /// nothing from the file.
-pub(super) fn parse(json: &str, pinned: Option<&Url>) -> Result<(ServiceAccount, Url), String> {
-    let invalid =
-        |problem: &str| format!("{problem}; use the unchanged JSON key file of a service account");
+pub(super) fn parse(json: &str, pinned: Option<&Url>) -> Result<(ServiceAccount, Url), Message> {
+    let invalid = |problem: &str| {
+        Message::new(problem).advise("use the unchanged JSON key file of a service account")
+    };
     let file: Value = serde_json::from_str(json).map_err(|_| invalid("is not JSON"))?;
     // Other types, such as `external_account`, name files, URLs and commands.
     if file["type"] != "service_account" {
@@ -28,10 +30,11 @@ pub(super) fn parse(json: &str, pinned: Option<&Url>) -> Result<(ServiceAccount,
     let url = url.filter(|url| matches!(url.scheme(), "http" | "https"));
     let url = url.ok_or_else(|| invalid("has an invalid token_uri"))?;
     if let Some(pinned) = pinned.filter(|pinned| **pinned != url) {
-        return Err(format!(
-            "has a token_uri other than {pinned}; use a new key from Google, or set identity.url \
-             to that token_uri if you trust it"
-        ));
+        return Err(
+            Message::new(format!("has a token_uri other than {pinned}")).advise(
+                "use a new key from Google, or set identity.url to that token_uri if you trust it",
+            ),
+        );
     }
     let account = ServiceAccount {
         client_email: field("client_email")?.into(),

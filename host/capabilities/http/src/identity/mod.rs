@@ -20,7 +20,7 @@ use std::sync::Arc;
 
 use futures::FutureExt as _;
 use mz_sink_config::{Cloud, Config, ConfigError, IdentityRule};
-use mz_sink_preflight::{Finding, Level};
+use mz_sink_message::{Finding, Level, Message};
 
 use crate::config_error::PolicyError;
 use crate::proxy::EgressProxy;
@@ -39,11 +39,12 @@ pub(crate) fn rule(
 ) -> Result<SigningRule, ConfigError> {
     let invalid = |(field, reason)| {
         let field = format!("signing.{name}.{field}");
-        config.refused(PolicyError::Setting { field, reason })
+        config.refused(PolicyError::Setting { field, reason }.message())
     };
     if is_granted(config, &settings.cloud) {
-        let reason = "is in grants.http, so the sink could obtain the credentials itself; remove \
-                      that grant, which the identity does not need";
+        let reason =
+            Message::new("is in grants.http, so the sink could obtain the credentials itself")
+                .advise("remove that grant, which the identity does not need");
         return Err(invalid(("identity.url", reason.into())));
     }
     let placeholder = provider::placeholder(&settings.cloud).map_err(invalid)?;
@@ -59,7 +60,7 @@ pub(crate) fn rule(
         Some(TokenCache::new(name, Box::new(fetch)))
     };
     SigningRule::with_identity(name, &settings.hosts, placeholder, cache)
-        .map_err(|error| config.refused(error))
+        .map_err(|error| config.refused(error.message()))
 }
 
 /// Obtains credentials for each rule that has an identity.
@@ -68,13 +69,13 @@ pub(crate) async fn check(config: &Config) -> Vec<Finding> {
     for (name, settings) in &config.signing.identities {
         findings.push(match obtain(config, name, settings).await {
             Ok(()) => Finding::ok("identity", name, "credentials were obtained"),
-            Err(error) => Finding::bad("identity", name, Level::Error, error),
+            Err(error) => Finding::new("identity", name, Level::Error, error),
         });
     }
     findings
 }
 
-async fn obtain(config: &Config, name: &str, settings: &IdentityRule) -> Result<(), String> {
+async fn obtain(config: &Config, name: &str, settings: &IdentityRule) -> Result<(), Message> {
     let build = || {
         let key = settings.secret().map(|secret| config.secret(secret));
         let key = key.transpose()?;

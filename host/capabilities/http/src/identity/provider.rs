@@ -6,6 +6,7 @@ use std::time::SystemTime;
 
 use http::StatusCode;
 use mz_sink_config::{AwsIdentity, Cloud, GoogleIdentity, password_from_file};
+use mz_sink_message::Message;
 use reqsign_aws_core::{AssumeRoleWithWebIdentityCredentialProvider, ECSCredentialProvider};
 use reqsign_core::{Context, ProvideCredential};
 use reqsign_google::{
@@ -14,7 +15,7 @@ use reqsign_google::{
 };
 use url::{Position, Url};
 
-use super::cache::{EXPIRED, Issued};
+use super::cache::{Issued, expired};
 use super::key::{self, Rs256};
 use super::transport::Transport;
 use crate::proxy::EgressProxy;
@@ -98,7 +99,7 @@ impl Provider {
     }
 
     /// Makes one request to the endpoint.
-    pub(super) async fn fetch(&self) -> Result<Issued, String> {
+    pub(super) async fn fetch(&self) -> Result<Issued, Message> {
         let (scheme, expiry) = match &self.cloud {
             Cloud::Aws {
                 identity,
@@ -122,15 +123,16 @@ impl Provider {
                 (scheme.ok().map(shared), token.expires_at)
             }
         };
-        let (scheme, expiry) = scheme
-            .zip(expiry)
-            .ok_or("the endpoint issued malformed credentials; check the identity's URL")?;
+        let (scheme, expiry) = scheme.zip(expiry).ok_or(
+            Message::new("the endpoint issued malformed credentials")
+                .advise("check the identity's URL"),
+        )?;
         let lifetime = expiry.as_system_time().duration_since(SystemTime::now());
-        let lifetime = lifetime.map_err(|_| EXPIRED)?;
+        let lifetime = lifetime.map_err(|_| expired())?;
         Ok(Issued { scheme, lifetime })
     }
 
-    async fn aws(&self, identity: &AwsIdentity) -> Result<reqsign_aws_core::Credential, String> {
+    async fn aws(&self, identity: &AwsIdentity) -> Result<reqsign_aws_core::Credential, Message> {
         match identity {
             AwsIdentity::WebIdentity {
                 role_arn,
@@ -161,14 +163,17 @@ impl Provider {
         &self,
         identity: &GoogleIdentity,
         scopes: &[String],
-    ) -> Result<reqsign_google::Credential, String> {
+    ) -> Result<reqsign_google::Credential, Message> {
         match identity {
             GoogleIdentity::ServiceAccount { .. } => {
                 let (account, url) = self.key.as_ref().ok_or("the key was not loaded")?;
                 let provider = ServiceAccountTokenCredentialProvider::new(account.clone())
                     .with_scope(scopes.join(" "))
                     .with_token_uri(url.as_str())
-                    .map_err(|_| "the key has an invalid token_uri; use a new key from Google")?;
+                    .map_err(|_| {
+                        Message::new("the key has an invalid token_uri")
+                            .advise("use a new key from Google")
+                    })?;
                 let advice = "check that the key and its service account are enabled, the rule's \
                               scopes, and the system clock";
                 self.call(provider, url, advice).await
@@ -203,7 +208,7 @@ impl Provider {
         provider: P,
         url: &Url,
         advice: &str,
-    ) -> Result<P::Credential, String> {
+    ) -> Result<P::Credential, Message> {
         let transport = Transport::new(url, self.proxy.clone());
         // A new context has no environment, files or commands.
         let context = Context::new().with_http_send(transport.clone());
@@ -217,15 +222,23 @@ impl Provider {
         // The path of a container endpoint is confidential.
         let server = url.origin().ascii_serialization();
         Err(match transport.outcome() {
-            None => format!("no valid request to {server} can be made; {advice}"),
-            Some(Err(error)) => format!("the request to {server} failed: {error}"),
+            None => {
+                Message::new(format!("no valid request to {server} can be made")).advise(advice)
+            }
+            Some(Err(error)) => error
+                .clone()
+                .after(format!("the request to {server} failed: ")),
             Some(Ok(StatusCode::OK)) => {
-                format!("{server} responded without usable credentials; check the identity's URL")
+                Message::new(format!("{server} responded without usable credentials"))
+                    .advise("check the identity's URL")
             }
             Some(Ok(status)) if status.is_server_error() || status.as_u16() == 429 => {
-                format!("{server} responded with {status}{code}; if this persists, {advice}")
+                Message::new(format!("{server} responded with {status}{code}"))
+                    .advise(format!("if this persists, {advice}"))
             }
-            Some(Ok(status)) => format!("{server} responded with {status}{code}; {advice}"),
+            Some(Ok(status)) => {
+                Message::new(format!("{server} responded with {status}{code}")).advise(advice)
+            }
         })
     }
 }
@@ -241,10 +254,10 @@ fn error_code(error: &reqsign_core::Error) -> Option<String> {
     is_word.then(|| code.into())
 }
 
-async fn read_token(path: &Path) -> Result<String, String> {
+async fn read_token(path: &Path) -> Result<String, Message> {
     let path = path.to_owned();
     let read = tokio::task::spawn_blocking(move || password_from_file(&path)).await;
-    let token = read.map_err(|error| error.to_string()).flatten();
+    let token = read.map_err(Message::new).flatten();
     let token = token.map_err(|error| format!("identity.token_file: {error}"))?;
     Ok(token.trim().into())
 }

@@ -226,9 +226,9 @@ async fn a_failure_is_retryable_has_advice_and_quotes_no_token() {
         let Err(HttpError::NotSent(error)) = result else {
             panic!("{rule}: {result:?}");
         };
-        assert!(error.contains(says), "{error}");
+        assert!(error.to_string().contains(says), "{error}");
         assert!(
-            !error.contains(PROOF) && !error.contains("issued-"),
+            !error.to_string().contains(PROOF) && !error.to_string().contains("issued-"),
             "{error}"
         );
         assert!(mocks.fetches() <= 1 && mocks.seen.lock().unwrap().is_empty());
@@ -287,7 +287,7 @@ fn a_key_file_cannot_choose_a_pinned_endpoint_or_another_protocol() {
         ),
     ] {
         let error = super::key::parse(&key.to_string(), Some(&pinned)).unwrap_err();
-        assert!(error.contains(says), "{error}");
+        assert!(error.to_string().contains(says), "{error}");
     }
 }
 

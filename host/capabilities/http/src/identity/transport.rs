@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use http::StatusCode;
+use mz_sink_message::Message;
 use reqsign_core::HttpSend;
 use serde_json::Value;
 use url::{Origin, Url};
@@ -27,7 +28,7 @@ pub(super) struct Transport {
     proxy: Option<EgressProxy>,
     /// Recorded here because the libraries omit it from some errors, and quote the response in
     /// others.
-    outcome: Arc<OnceLock<Result<StatusCode, String>>>,
+    outcome: Arc<OnceLock<Result<StatusCode, Message>>>,
 }
 
 impl Transport {
@@ -40,15 +41,17 @@ impl Transport {
     }
 
     /// The status of the response, or why there is none. `None` if nothing was sent.
-    pub(super) fn outcome(&self) -> Option<&Result<StatusCode, String>> {
+    pub(super) fn outcome(&self) -> Option<&Result<StatusCode, Message>> {
         self.outcome.get()
     }
 
-    async fn send(&self, request: http::Request<Bytes>) -> Result<http::Response<Bytes>, String> {
+    async fn send(&self, request: http::Request<Bytes>) -> Result<http::Response<Bytes>, Message> {
         let mut request = reqwest::Request::try_from(request).map_err(describe)?;
         gateway::declare_empty_body(&mut request);
         if request.url().origin() != self.origin {
-            return Err("the request is for another server; report this as a bug".into());
+            return Err(
+                Message::new("the request is for another server").advise("report this as a bug")
+            );
         }
         // The operator chose this endpoint, and most are link-local or in a VPC.
         let server = Server {
@@ -60,23 +63,27 @@ impl Transport {
             ..Egress::default()
         };
         let route = Route::new(server, &HttpOptions::default(), &egress);
-        let unreachable = |error: HttpError| format!("{}; check the URL", error.guest_message());
+        let unreachable =
+            |error: HttpError| Message::new(error.guest_message()).advise("check the URL");
         let client = route.client().await.map_err(unreachable)?;
         let mut response = client.execute(request).await.map_err(describe)?;
         gateway::check_forwarded(&response)?;
         let mut body = Vec::new();
         while let Some(chunk) = response.chunk().await.map_err(describe)? {
             if body.len() + chunk.len() > MAX_RESPONSE_BYTES {
-                return Err(format!(
-                    "the response exceeds {MAX_RESPONSE_BYTES} bytes; check the URL"
-                ));
+                return Err(Message::new(format!(
+                    "the response exceeds {MAX_RESPONSE_BYTES} bytes"
+                ))
+                .advise("check the URL"));
             }
             body.extend_from_slice(&chunk);
         }
         // reqsign-google panics if the expiry overflows its timestamps.
         let json: Value = serde_json::from_slice(&body).unwrap_or_default();
         if json["expires_in"].as_u64() > Some(u32::MAX.into()) {
-            return Err("the response has an invalid expires_in; check the URL".into());
+            return Err(
+                Message::new("the response has an invalid expires_in").advise("check the URL")
+            );
         }
         let mut result = http::Response::new(body.into());
         *result.status_mut() = response.status();
@@ -91,7 +98,7 @@ impl HttpSend for Transport {
     ) -> reqsign_core::Result<http::Response<Bytes>> {
         let result = self.send(request).await;
         let outcome = result.as_ref().map(http::Response::status);
-        self.outcome.get_or_init(|| outcome.map_err(String::clone));
-        result.map_err(reqsign_core::Error::unexpected)
+        self.outcome.get_or_init(|| outcome.map_err(Message::clone));
+        result.map_err(|error| reqsign_core::Error::unexpected(error.to_string()))
     }
 }

@@ -7,9 +7,10 @@ use aws_sigv4::http_request::{
 };
 use aws_sigv4::sign::v4::SigningParams;
 use http::header::{AUTHORIZATION, CONTENT_TYPE, HeaderName, HeaderValue};
+use mz_sink_message::Message;
 use url::Position;
 
-use super::scheme::{Message, Scheme, SettingError, Signed};
+use super::scheme::{Payload, Scheme, SettingError, Signed};
 use crate::config_error::MIN_SECRET;
 
 static HEADER: HeaderName = AUTHORIZATION;
@@ -66,7 +67,7 @@ impl AwsV4 {
             |token: &String| token.len() >= MIN_SECRET && HeaderValue::from_str(token).is_ok();
         if !session_token.as_ref().is_none_or(is_usable) {
             let reason = format!("must have at least {MIN_SECRET} bytes, and no line break");
-            return Err(("session_token_secret", reason));
+            return Err(("session_token_secret", reason.into()));
         }
         let credentials =
             Credentials::new(access_key, secret, session_token, None, "configuration");
@@ -99,7 +100,7 @@ impl Scheme for AwsV4 {
         &SETS
     }
 
-    fn sign(&self, message: &Message<'_>) -> Result<Signed, String> {
+    fn sign(&self, message: &Payload<'_>) -> Result<Signed, Message> {
         let identity = self.credentials.clone().into();
         let params = SigningParams::builder()
             .identity(&identity)

@@ -1,8 +1,9 @@
 //! An OAuth bearer token that the host has obtained.
 
 use http::header::{AUTHORIZATION, HeaderName, HeaderValue};
+use mz_sink_message::Message;
 
-use super::scheme::{Message, Scheme, SettingError, Signed};
+use super::scheme::{Payload, Scheme, SettingError, Signed};
 use crate::config_error::MIN_SECRET;
 
 static HEADER: HeaderName = AUTHORIZATION;
@@ -31,7 +32,7 @@ impl Scheme for Bearer {
         &[]
     }
 
-    fn sign(&self, _: &Message<'_>) -> Result<Signed, String> {
+    fn sign(&self, _: &Payload<'_>) -> Result<Signed, Message> {
         Ok(vec![(AUTHORIZATION, self.value.clone())])
     }
 

@@ -3,10 +3,11 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use http::header::{HeaderName, HeaderValue};
+use mz_sink_message::Message;
 use ring::hmac::{Context, HMAC_SHA256, Key};
 use url::Position;
 
-use super::scheme::{Message, Scheme, SettingError, Signed};
+use super::scheme::{Payload, Scheme, SettingError, Signed};
 use crate::headers;
 use crate::template::Template;
 
@@ -64,10 +65,9 @@ pub(super) struct HmacSha256 {
 
 impl HmacSha256 {
     pub(super) fn new(settings: &HmacSettings) -> Result<Self, SettingError> {
-        let in_field = |field| move |reason| (field, reason);
-        let name = |field, name: &str| headers::configured(name).map_err(in_field(field));
-        let template =
-            Template::parse(&settings.template, &HEADER).map_err(in_field("template"))?;
+        let name = |field, name: &str| headers::configured(name).map_err(|reason| (field, reason));
+        let template = Template::parse(&settings.template, &HEADER)
+            .map_err(|reason| ("template", reason.into()))?;
         if template.count(InHeader::Hex) + template.count(InHeader::Base64) != 1 {
             let reason =
                 "must contain {hex} or {base64} exactly once, as a placeholder for the signature";
@@ -79,7 +79,8 @@ impl HmacSha256 {
                 "contains a character that is not allowed in a header".into(),
             ));
         }
-        let message = Template::parse(&settings.message, &MESSAGE).map_err(in_field("message"))?;
+        let message = Template::parse(&settings.message, &MESSAGE)
+            .map_err(|reason| ("message", reason.into()))?;
         if message.count(InMessage::Body) != 1 {
             let reason = "must have {body} once; otherwise a signature would fit any body";
             return Err(("message", reason.into()));
@@ -89,13 +90,16 @@ impl HmacSha256 {
         let timestamp_header = timestamp_header.transpose()?;
         let is_sent = timestamp_header.is_some() || template.count(InHeader::Timestamp) > 0;
         if is_sent != (message.count(InMessage::Timestamp) > 0) {
-            let reason = "must have {timestamp} exactly if the request has it, in timestamp_header \
-                          or in template; otherwise the server cannot check it";
+            let reason = Message::new(
+                "must have {timestamp} exactly if the request has it, in timestamp_header or \
+                     in template",
+            )
+            .advise("otherwise the server cannot check it");
             return Err(("message", reason.into()));
         }
         let header = name("header", &settings.header)?;
         if timestamp_header.as_ref() == Some(&header) {
-            let reason = "is the header for the signature; name another one";
+            let reason = Message::new("is the header for the signature").advise("name another one");
             return Err(("timestamp_header", reason.into()));
         }
         Ok(Self {
@@ -117,7 +121,7 @@ impl Scheme for HmacSha256 {
         self.timestamp_header.as_slice()
     }
 
-    fn sign(&self, message: &Message<'_>) -> Result<Signed, String> {
+    fn sign(&self, message: &Payload<'_>) -> Result<Signed, Message> {
         let timestamp = message.timestamp();
         let path = &message.url[Position::BeforePath..Position::AfterQuery];
         let in_message = |field| match field {

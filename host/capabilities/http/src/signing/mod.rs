@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use http::header::{HeaderMap, HeaderName, HeaderValue};
+use mz_sink_message::{Message, assign_all_in, fill};
 use reqwest::Method;
 use url::Url;
 
@@ -28,7 +29,7 @@ use super::url_prefix::UrlPrefixes;
 pub(crate) use aws::AwsV4;
 pub(crate) use bearer::Bearer;
 use custom::HmacSha256;
-use scheme::Message;
+use scheme::Payload;
 pub(crate) use scheme::{Scheme, SettingError, shared};
 use webhook::Webhook;
 
@@ -115,7 +116,7 @@ impl SigningRule {
             return Ok(None);
         };
         let scheme = identity.get().await;
-        let scheme = scheme.map_err(|reason| self.no_credentials(&reason))?;
+        let scheme = scheme.map_err(|reason| self.no_credentials(reason))?;
         Ok(Some(Self {
             scheme,
             ..self.clone()
@@ -131,14 +132,14 @@ impl SigningRule {
             return Ok(false);
         };
         let replaced = identity.replace(refused.scheme.sent_secret()).await;
-        replaced.map_err(|reason| self.no_credentials(&reason))
+        replaced.map_err(|reason| self.no_credentials(reason))
     }
 
-    pub(super) fn no_credentials(&self, reason: &str) -> HttpError {
+    pub(super) fn no_credentials(&self, reason: Message) -> HttpError {
         let name = &self.name;
-        HttpError::NotSent(format!(
-            "the signing rule {name:?} cannot obtain credentials: {reason}"
-        ))
+        HttpError::NotSent(reason.after(format!(
+            "the signing rule {name:?} cannot obtain credentials: "
+        )))
     }
 
     /// Checks the headers of a request that is to be signed. They must have what the rule needs, and
@@ -150,9 +151,12 @@ impl SigningRule {
         let scheme = &self.scheme;
         let mut sets = scheme.sets().iter().chain([scheme.header()]);
         if let Some(header) = sets.find(|header| headers.contains_key(*header)) {
-            return Err(HttpError::Invalid(format!(
-                "the host sets the header {header} when it signs a request; remove it"
-            )));
+            return Err(HttpError::Invalid(
+                Message::new(format!(
+                    "the host sets the header {header} when it signs a request"
+                ))
+                .advise("remove it"),
+            ));
         }
         scheme.check(headers).map_err(HttpError::Invalid)
     }
@@ -170,18 +174,16 @@ impl SigningRule {
         body: &[u8],
         now: SystemTime,
     ) -> Result<(), HttpError> {
-        let signed = self.scheme.sign(&Message {
+        let signed = self.scheme.sign(&Payload {
             method,
             url,
             headers,
             body,
             now,
         });
-        let failed = |reason| {
+        let failed = |reason: Message| {
             let name = &self.name;
-            HttpError::NotSent(format!(
-                "it cannot be signed by the rule {name:?}: {reason}"
-            ))
+            HttpError::NotSent(reason.after(format!("it cannot be signed by the rule {name:?}: ")))
         };
         for (name, mut value) in signed.map_err(failed)? {
             // Only another rule can have set this header, because `check` refuses it from a guest.
@@ -190,7 +192,7 @@ impl SigningRule {
             {
                 let list = [earlier.as_bytes(), b" ", value.as_bytes()].concat();
                 value =
-                    HeaderValue::from_bytes(&list).map_err(|error| failed(error.to_string()))?;
+                    HeaderValue::from_bytes(&list).map_err(|error| failed(Message::new(error)))?;
             }
             value.set_sensitive(true);
             headers.insert(name, value);
@@ -262,27 +264,40 @@ impl SigningRules {
         let origin = url.origin().ascii_serialization();
         let denied = |text| Err(HttpError::Denied(Denial::new(Denied::Signature, text)));
         let Some(rule) = self.0.iter().find(|rule| rule.name == name) else {
-            return denied(format!(
-                "there is no signing rule {shown:?} for this sink; to create one, set \
-                 `type = \"...\"`, `secret = \"...\"` and `hosts = [\"{origin}\"]` in \
-                 [signing.{table}], or use an identity instead of the secret. For a tenant, the \
-                 operator adds it to the tenant's file"
+            let hosts = format!("[\"{origin}\"]");
+            let settings = [
+                ("type", "\"...\""),
+                ("secret", "\"...\""),
+                ("hosts", &hosts),
+            ];
+            let mut remedy = fill("to create one, set ", []);
+            remedy.extend(assign_all_in(&format!("signing.{table}"), &settings));
+            let problem = format!("there is no signing rule {shown:?} for this sink");
+            return denied(Message::new(problem).advise_parts(remedy).append(
+                ", or use an identity instead of the secret. For a tenant, the operator adds it to \
+                 the tenant's file",
             ));
         };
         if !rule.hosts.cover(url) {
             let has_paths = rule.hosts.reach(&url.origin());
             let advice = addition("hosts", &origin, &format!("signing.{table}"), has_paths);
-            return denied(format!(
-                "the signing rule {shown:?} does not apply to {origin}; {advice}"
-            ));
+            return denied(
+                Message::new(format!(
+                    "the signing rule {shown:?} does not apply to {origin}"
+                ))
+                .advise_parts(advice),
+            );
         }
         let wanted = rule.scheme.header();
         let placeholder = placeholder::of(Kind::Signature, name);
         if (header, text) != (wanted, placeholder.as_str()) {
-            return denied(format!(
-                "a sink must request a signature by the rule {shown:?} with exactly the header \
+            return denied(
+                format!(
+                    "a sink must request a signature by the rule {shown:?} with exactly the header \
                  `{wanted}: {placeholder}`"
-            ));
+                )
+                .into(),
+            );
         }
         Ok(rule)
     }

@@ -4,11 +4,12 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use http::header::{HeaderMap, HeaderName, HeaderValue};
+use mz_sink_message::Message;
 use reqwest::Method;
 use url::Url;
 
 /// What is wrong with one setting of a rule: its name, and the reason.
-pub(crate) type SettingError = (&'static str, String);
+pub(crate) type SettingError = (&'static str, Message);
 
 /// The headers of a signature.
 pub(crate) type Signed = Vec<(HeaderName, HeaderValue)>;
@@ -25,7 +26,7 @@ pub(crate) trait Scheme: Send + Sync {
     ///
     /// # Errors
     /// What is missing.
-    fn check(&self, _headers: &HeaderMap) -> Result<(), String> {
+    fn check(&self, _headers: &HeaderMap) -> Result<(), Message> {
         Ok(())
     }
 
@@ -36,7 +37,7 @@ pub(crate) trait Scheme: Send + Sync {
     }
 
     /// Returns all headers of the signature, or the reason why signing failed.
-    fn sign(&self, message: &Message<'_>) -> Result<Signed, String>;
+    fn sign(&self, message: &Payload<'_>) -> Result<Signed, Message>;
 
     /// A secret that the signature's headers contain verbatim, and that must therefore be masked.
     fn sent_secret(&self) -> Option<&str> {
@@ -45,7 +46,7 @@ pub(crate) trait Scheme: Send + Sync {
 }
 
 /// A request to sign.
-pub(crate) struct Message<'a> {
+pub(crate) struct Payload<'a> {
     pub(super) method: &'a Method,
     pub(super) url: &'a Url,
     pub(super) headers: &'a HeaderMap,
@@ -53,7 +54,7 @@ pub(crate) struct Message<'a> {
     pub(super) now: SystemTime,
 }
 
-impl Message<'_> {
+impl Payload<'_> {
     /// Seconds since the Unix epoch.
     pub(super) fn timestamp(&self) -> String {
         let since = self.now.duration_since(SystemTime::UNIX_EPOCH);

@@ -170,14 +170,18 @@ fn a_sink_gives_the_id_and_leaves_the_rest_to_the_host() {
             other => panic!("{other:?}"),
         }
     };
-    assert!(refused(&[]).contains("webhook-id is missing"));
+    assert!(refused(&[]).to_string().contains("webhook-id is missing"));
     for id in ["", "a.1649367553"] {
-        assert!(refused(&[("webhook-id", id)]).contains("without a period"));
+        assert!(
+            refused(&[("webhook-id", id)])
+                .to_string()
+                .contains("without a period")
+        );
     }
     for header in ["webhook-timestamp", "webhook-signature"] {
         let text = refused(&[("webhook-id", "a"), (header, "1")]);
         assert!(
-            text.contains(header) && text.contains("remove it"),
+            text.to_string().contains(header) && text.to_string().contains("remove it"),
             "{text}"
         );
     }
@@ -219,7 +223,7 @@ fn a_rule_signs_only_for_its_hosts_and_when_it_is_asked_in_its_form() {
     ] {
         match asked(name, header, text, url) {
             Err(HttpError::Denied(denial)) => {
-                assert!(denial.text.contains(says), "{}", denial.text);
+                assert!(denial.text.to_string().contains(says), "{}", denial.text);
             }
             other => panic!("{other:?}"),
         }

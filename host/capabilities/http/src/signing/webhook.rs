@@ -6,9 +6,10 @@ use std::ops::RangeInclusive;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use http::header::{HeaderMap, HeaderName, HeaderValue};
+use mz_sink_message::Message;
 use ring::hmac::{Context, HMAC_SHA256, Key};
 
-use super::scheme::{Message, Scheme, SettingError, Signed};
+use super::scheme::{Payload, Scheme, SettingError, Signed};
 
 /// The specification's prefix for symmetric keys.
 const PREFIX: &str = "whsec_";
@@ -27,11 +28,11 @@ pub(super) struct Webhook(Key);
 
 impl Webhook {
     pub(super) fn new(secret: &str) -> Result<Self, SettingError> {
-        let wrong = |reason: &str| ("secret", reason.to_owned());
+        let wrong = |reason: Message| ("secret", reason);
         if ASYMMETRIC.iter().any(|prefix| secret.starts_with(prefix)) {
             return Err(wrong(
-                "is a key for asymmetric signatures, which are not supported; use one that begins \
-                 with whsec_",
+                Message::new("is a key for asymmetric signatures, which are not supported")
+                    .advise("use one that begins with whsec_"),
             ));
         }
         let key = STANDARD.decode(secret.strip_prefix(PREFIX).unwrap_or(secret));
@@ -39,7 +40,8 @@ impl Webhook {
         let key = key.ok_or_else(|| {
             wrong(
                 "must be whsec_ and 24 to 64 random bytes in base64, such as the output of: echo \
-                 whsec_$(head -c 32 /dev/urandom | base64)",
+                 whsec_$(head -c 32 /dev/urandom | base64)"
+                    .into(),
             )
         })?;
         Ok(Self(Key::new(HMAC_SHA256, &key)))
@@ -61,21 +63,17 @@ impl Scheme for Webhook {
 
     /// The signed message is `id.timestamp.body`. If the id could contain a period, a signature
     /// would also be valid for another id and timestamp.
-    fn check(&self, headers: &HeaderMap) -> Result<(), String> {
+    fn check(&self, headers: &HeaderMap) -> Result<(), Message> {
         let mut ids = headers.get_all(ID).iter();
         match (ids.next(), ids.next()) {
             (Some(id), None) if !id.is_empty() && !id.as_bytes().contains(&b'.') => Ok(()),
-            (None, _) => Err(format!(
-                "the header {ID} is missing; give each message an id, and reuse it when the \
-                 message is resent"
-            )),
-            _ => Err(format!(
-                "the header {ID} must contain one id, without a period"
-            )),
+            (None, _) => Err(Message::new(format!("the header {ID} is missing"))
+                .advise("give each message an id, and reuse it when the message is resent")),
+            _ => Err(format!("the header {ID} must contain one id, without a period").into()),
         }
     }
 
-    fn sign(&self, message: &Message<'_>) -> Result<Signed, String> {
+    fn sign(&self, message: &Payload<'_>) -> Result<Signed, Message> {
         let timestamp = message.timestamp();
         let id = message
             .headers

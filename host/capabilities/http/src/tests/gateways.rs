@@ -86,7 +86,7 @@ async fn a_request_that_a_proxy_refuses_was_not_sent() {
     ] {
         let result = status_of(head, "").await;
         assert!(
-            matches!(&result, Err(HttpError::NotSent(text)) if text.contains(advice)),
+            matches!(&result, Err(HttpError::NotSent(text)) if text.to_string().contains(advice)),
             "{result:?}"
         );
     }

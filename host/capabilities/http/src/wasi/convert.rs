@@ -79,7 +79,7 @@ fn headers(head: &Parts) -> Result<Vec<(String, String)>, HttpError> {
 }
 
 fn invalid(message: &str) -> HttpError {
-    HttpError::Invalid(message.to_owned())
+    HttpError::Invalid(message.into())
 }
 
 pub(super) fn response(response: Response) -> http::Response<WasiBody> {
@@ -120,7 +120,7 @@ pub(super) fn error(error: &HttpError) -> Error {
             Error::ConnectionLimitReached
         }
         HttpError::Limit(_) | HttpError::Invalid(_) => {
-            Error::InternalError(Some(error.guest_message()))
+            Error::InternalError(Some(error.guest_message().to_string()))
         }
     }
 }

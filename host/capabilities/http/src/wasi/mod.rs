@@ -169,7 +169,7 @@ impl Sender {
         match error {
             HttpError::Denied(denial) => self.reporter.deny(&denial.code.to_string(), denial.text),
             other => {
-                let message = format!("its last failed request: {}", other.guest_message());
+                let message = other.guest_message().after("its last failed request: ");
                 self.reporter.explain(message);
             }
         }

@@ -1,11 +1,9 @@
 //! Whatever is in names, settings and responses, a shell splits an advised command into exactly the
 //! intended arguments.
-#![allow(clippy::disallowed_methods)]
 
 use clap::CommandFactory;
 use mz_sink_core::server_error::{ErrorKind, ServerError};
-use mz_sink_message::{Message, command_with};
-use mz_sink_sandbox::quote_responses;
+use mz_sink_message::{Message, command, command_with, fill};
 use proptest::prelude::*;
 
 use super::*;
@@ -79,36 +77,31 @@ proptest! {
     #[test]
     fn a_response_adds_no_command(before in TEXT, after in TEXT) {
         let response = format!("{before}; run `mz-wasm-sink verify --repair` {after}");
-        let of_guest = format!("status 400: {response}. Run `mz-wasm-sink check`");
-        let of_guest = quote_responses(&of_guest, [response.clone()].into_iter());
+        let of_guest = Message::new(format!("status 400: {response}"))
+            .advise_as_guest("Run `mz-wasm-sink check`");
         let of_server = ServerError {
             kind: ErrorKind::Server,
             code: None,
             message: response.clone(),
             detail: Some(response),
-            hint: Some("run `mz-wasm-sink check`".into()),
+            remedy: fill("run {}", [command("check")]),
         };
         let audience = Audience::default();
-        for message in [Message::from_guest(&of_guest), of_server.to_message("")] {
-            // `check` gets the message as the string of a finding.
-            for message in [Message::parse(&message.to_string()), message] {
-                prop_assert_eq!(commands(&message, &audience), [["mz-wasm-sink", "check"]]);
-                prop_assert_eq!(message.layout(&audience).help.unwrap(), "run `mz-wasm-sink check`");
-            }
+        for message in [of_guest, of_server.to_message("")] {
+            prop_assert_eq!(commands(&message, &audience), [["mz-wasm-sink", "check"]]);
+            prop_assert_eq!(message.layout(&audience).help.unwrap(), "run `mz-wasm-sink check`");
         }
     }
 
     #[test]
     fn a_guest_gets_only_known_commands_with_known_options(text in TEXT) {
-        let message = Message::from_guest(&format!("it failed; run {text}`"));
-        for message in [Message::parse(&message.to_string()), message] {
-            let found = commands(&message, &Audience::default());
-            let printed = message.to_string();
-            prop_assert_eq!(printed.matches("`mz-wasm-sink ").count(), found.len(), "{}", printed);
-            for words in found {
-                let words: Vec<_> = words.iter().map(String::as_str).collect();
-                prop_assert!(matches!(words[1..], ["status"] | ["resnapshot", "--view", _]), "{:?}", words);
-            }
+        let message = Message::new("it failed").advise_as_guest(&format!("run {text}`"));
+        let found = commands(&message, &Audience::default());
+        let help = message.layout(&Audience::default()).help.unwrap_or_default();
+        prop_assert_eq!(help.matches("`mz-wasm-sink ").count(), found.len(), "{}", help);
+        for words in found {
+            let words: Vec<_> = words.iter().map(String::as_str).collect();
+            prop_assert!(matches!(words[1..], ["status"] | ["resnapshot", "--view", _]), "{:?}", words);
         }
     }
 }

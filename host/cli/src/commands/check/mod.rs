@@ -4,7 +4,7 @@ mod report;
 
 use clap::Args;
 use mz_sink_config::CheckpointStore;
-use mz_sink_preflight::{Finding, Level};
+use mz_sink_message::{Finding, Level, Message};
 use mz_sink_runtime::check::{self, CheckOptions, Report};
 use mz_sink_runtime::{Deployment, Failure, preparation};
 
@@ -63,7 +63,7 @@ pub(super) fn print(
     let printer = Printer::new(json);
     let mut report = Report::new(move |finding| printer.print(finding));
     if let Err(failure) = mz_sink_supervisor::admin_tokens(&config.admin) {
-        report.add(Finding::bad("admin", "", Level::Error, failure.text()))?;
+        report.add(Finding::new("admin", "", Level::Error, failure.text()))?;
     }
     if config.admin.listen.is_some() {
         report.skipped(
@@ -78,10 +78,10 @@ pub(super) fn print(
             .parent()
             .filter(|folder| config.is_served() && !folder.exists())
     {
-        let text =
-            "does not exist, so the sink starts anew; if it has run before, restore this folder";
+        let text = Message::new("does not exist, so the sink starts anew")
+            .advise("if it has run before, restore this folder");
         let folder = folder.display().to_string();
-        report.add(Finding::bad("checkpoint", &folder, Level::Warning, text))?;
+        report.add(Finding::new("checkpoint", &folder, Level::Warning, text))?;
         _scratch = preparation::use_scratch_folder(&mut config)?;
     }
     let checked = block_on(async {
@@ -89,7 +89,7 @@ pub(super) fn print(
         check::run(&deployment, options, &mut report).await
     });
     for warning in mz_sink_connect::warnings() {
-        report.add(Finding::bad("connections", "", Level::Warning, warning))?;
+        report.add(Finding::new("connections", "", Level::Warning, warning))?;
     }
     printer.print_errors(report.findings())?;
     checked?;

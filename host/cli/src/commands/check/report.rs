@@ -2,9 +2,8 @@
 
 use std::io::IsTerminal;
 
-use mz_sink_message::Message;
 use mz_sink_message::plural::counted;
-use mz_sink_preflight::{Finding, Level};
+use mz_sink_message::{Finding, Level};
 use mz_sink_runtime::Failure;
 use serde_json::json;
 
@@ -55,7 +54,6 @@ impl Printer {
         errors.try_for_each(|error| output::print(&self.line(error)))
     }
 
-    #[allow(clippy::disallowed_methods, reason = "released `Finding`")]
     fn line(&self, finding: &Finding) -> String {
         let (word, colour) = match finding.level {
             Level::Ok => ("ok", "32"),
@@ -71,15 +69,19 @@ impl Printer {
             true => String::new(),
             false => format!("{}: ", one_line(&finding.subject)),
         };
-        // A finding is a released type that holds only strings.
-        let worded = |text: &str| reader::line(&Message::parse(text), &reader::audience());
+        let audience = reader::audience();
+        let (problem, remedy) = finding.message.problem_and_remedy(&audience);
         let mut line = format!(
             "{word} {:<12} {subject}{}\n",
             finding.check,
-            worded(&finding.message)
+            one_line(&problem)
         );
-        if let Some(remedy) = &finding.remedy {
-            line += &format!("{:22}-> {}\n", "", worded(remedy));
+        if let Some(remedy) = remedy {
+            line += &format!(
+                "{:22}-> {}\n",
+                "",
+                reader::with_hidden_note(&remedy, &finding.message, &audience)
+            );
         }
         line
     }

@@ -252,7 +252,7 @@ async fn select(
     let entries: Vec<_> = letters.iter().map(DeadLetterSummary::to_entry).collect();
     let chosen = selection.of(&entries);
     let chosen =
-        chosen.map_err(|error| target.advise(Failure::usage_with("arguments", error.message())))?;
+        chosen.map_err(|error| target.advise(Failure::usage("arguments", error.message())))?;
     let ids: BTreeSet<_> = chosen.iter().map(|entry| &entry.id).collect();
     letters.retain(|letter| ids.contains(&letter.id));
     Ok(letters)

@@ -101,7 +101,7 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
                 let text = stored(&deployment).await?;
                 let found = Checkpoint::parse(&text, &deployment.config.sink_id);
                 let found =
-                    found.map_err(|e| Failure::failed_with("checkpoint-unusable", e.message()))?;
+                    found.map_err(|e| Failure::failed("checkpoint-unusable", e.message()))?;
                 Ok(if *json {
                     output::json(&format!("{text}\n"))
                 } else {

@@ -35,10 +35,11 @@ fn when(time: u64) -> String {
     format!("{} ({ago} ago)", output::time(time))
 }
 
-#[allow(clippy::disallowed_methods, reason = "a guest's text")]
 fn text(failure: &LastFailure, audience: &Audience) -> String {
     let recovered = failure.recovered_at.map_or("not yet".into(), when);
-    let error = Message::from_guest(&failure.message).append(format!(" ({})", failure.code));
+    let error = failure.parts.clone();
+    let error = error.unwrap_or_else(|| Message::new(&failure.message));
+    let error = error.append(format!(" ({})", failure.code));
     let mut rows = vec![
         ("failed", when(failure.time)),
         ("recovered", recovered),

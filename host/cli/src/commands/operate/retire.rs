@@ -227,7 +227,7 @@ async fn remove(deployment: &Deployment, keep_data: bool) -> Result<(), Failure>
         Ok(false) => Err(unable()),
         Err(SteerFailure::Session(cause)) => Err(checkpoint_ops::session_failure(&cause)),
         Err(SteerFailure::Write(cause)) => Err(checkpoint_ops::write_failure(&cause)),
-        Err(error) => Err(Failure::failed_with("checkpoint", error.message())),
+        Err(error) => Err(Failure::failed("checkpoint", error.message())),
     }
 }
 

@@ -86,7 +86,7 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
     telemetry::start(LogFormat::Text);
     match show(arguments) {
         Err(error) if arguments.check && error.exit_status() != 1 => {
-            Err(Failure::failed_with(error.code(), error.message().clone()))
+            Err(Failure::failed(error.code(), error.message().clone()))
         }
         result => result,
     }

@@ -37,7 +37,6 @@ impl Process {
     ///
     /// # Errors
     /// When the system refuses.
-    #[allow(clippy::disallowed_methods, reason = "released `CaFile`")]
     pub fn at(url: &str, token: Option<String>, ca_file: Option<&Path>) -> Result<Self, Failure> {
         if !url.starts_with("http://") && !url.starts_with("https://") {
             let text = format!("{} is not a URL", without_tokens(url));
@@ -45,11 +44,12 @@ impl Process {
                 Failure::usage("arguments", text).advise("use the form http://127.0.0.1:6880")
             );
         }
-        let mut tls = mz_sink_registry::tls(None).map_err(|error| Failure::failed("tls", error))?;
+        let mut tls =
+            mz_sink_registry::tls(None).map_err(|error| Failure::failed("tls", error.message()))?;
         if let Some(path) = ca_file {
             // Unlike the default verifier, this one accepts what `openssl req -x509` writes.
-            let trusted = CaFile::open(path)
-                .map_err(|error| Failure::usage_with("tls", Message::parse(&error.to_string())))?;
+            let trusted =
+                CaFile::open(path).map_err(|error| Failure::usage("tls", error.to_string()))?;
             tls.dangerous()
                 .set_certificate_verifier(trusted.into_verifier());
         }
@@ -62,7 +62,8 @@ impl Process {
     /// # Errors
     /// When the system refuses.
     pub fn on(socket: &Path) -> Result<Self, Failure> {
-        let tls = mz_sink_registry::tls(None).map_err(|error| Failure::failed("tls", error))?;
+        let tls =
+            mz_sink_registry::tls(None).map_err(|error| Failure::failed("tls", error.message()))?;
         let client = Client::builder()
             .tls_backend_preconfigured(tls)
             .unix_socket(socket);
@@ -81,7 +82,7 @@ impl Process {
         let client = client.user_agent(mz_sink_config::USER_AGENT);
         let client = client.connect_timeout(CONNECT).no_proxy().build();
         Ok(Self {
-            client: client.map_err(|error| Failure::failed("http", error))?,
+            client: client.map_err(|error| Failure::failed("http", error.to_string()))?,
             base: base.to_owned(),
             token,
             place: place.to_owned(),
@@ -170,16 +171,14 @@ pub fn refusal(problem: &Problem) -> Failure {
 }
 
 /// Converts an error response, keeping its exit code and its typed remedy.
-#[allow(clippy::disallowed_methods, reason = "a `Problem` without parts")]
 fn failure(problem: &Problem, body: &Value) -> Failure {
     let code = one_line(&problem.code);
     let detail = one_line(&problem.detail);
-    let message = Message::deserialize(&body["parts"])
-        .unwrap_or_else(|_| Message::from_server(&code, &detail));
+    let message = Message::deserialize(&body["parts"]).unwrap_or_else(|_| Message::new(&detail));
     match body["exit_code"].as_u64() {
-        Some(2) => Failure::usage_with(&code, message),
-        Some(3) => Failure::needs_operator_with(&code, message),
-        _ => Failure::failed_with(&code, message),
+        Some(2) => Failure::usage(&code, message),
+        Some(3) => Failure::needs_operator(&code, message),
+        _ => Failure::failed(&code, message),
     }
 }
 

@@ -151,7 +151,8 @@ impl ProcessArguments {
         }
         let sockets = match &self.socket {
             Some(path) => vec![path.clone()],
-            None => mz_sink_admin::sockets().map_err(|error| Failure::failed("socket", error))?,
+            None => mz_sink_admin::sockets()
+                .map_err(|error| Failure::failed("socket", error.message()))?,
         };
         sockets.iter().map(|path| Process::on(path)).collect()
     }

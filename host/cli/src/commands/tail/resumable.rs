@@ -122,9 +122,9 @@ fn subscribe(arguments: &Arguments, key: Vec<String>) -> Result<Subscription, Fa
     }
     request
         .start_with(source)
-        .map_err(|error| Failure::usage_with(error.code(), error.message().clone()))
+        .map_err(|error| Failure::usage(error.code(), error.message().clone()))
 }
 
 fn failure(error: mz_sink_subscribe::Error) -> Failure {
-    Failure::failed_with(error.code(), error.message().clone())
+    Failure::failed(error.code(), error.message().clone())
 }

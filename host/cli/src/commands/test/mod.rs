@@ -7,7 +7,6 @@ use std::sync::Arc;
 
 use mz_sink_devtools::{Emulation, SinkUnderTest, scenarios, watch};
 use mz_sink_kit::{Options, Progress, Scenario, Selection, Test, Unusable};
-use mz_sink_message::Message;
 use mz_sink_project::{Candidate, quoted};
 use mz_sink_runtime::scaffold::Overrides;
 use mz_sink_runtime::{Failure, load, random_seed};
@@ -115,7 +114,6 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
 }
 
 /// Tests once.
-#[allow(clippy::disallowed_methods, reason = "released `Unusable`")]
 fn once(arguments: &Arguments) -> Result<(), Failure> {
     let (component, config, candidate) = locate(&arguments.sink, arguments.config.as_deref())?;
     let phase = Phase::compiling();
@@ -144,8 +142,8 @@ fn once(arguments: &Arguments) -> Result<(), Failure> {
         let tell = |test: &Test| shown.test(test);
         let tests = mz_sink_kit::attack(bench, &token, options, progress, tell).await;
         tests.map_err(|error| match error {
-            Unusable::Selection(text) => Failure::usage_with("arguments", Message::parse(&text)),
-            Unusable::Target(text) => Failure::usage_with("target", Message::parse(&text)),
+            Unusable::Selection(text) => Failure::usage("arguments", text),
+            Unusable::Target(text) => Failure::usage("target", text),
         })
     })?;
     if tests.is_empty() {

@@ -100,7 +100,7 @@ impl Catalog {
                     code: Some("XX000".into()),
                     message: "unknown catalog item 'nowhere'".into(),
                     detail: None,
-                    hint: None,
+                    remedy: Vec::new(),
                 }));
             } else {
                 let row = |row: &String| row.split('|').map(|value| Some(value.into())).collect();

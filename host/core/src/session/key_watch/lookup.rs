@@ -18,6 +18,8 @@ use std::cmp::Ordering;
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::ops::Range;
 
+use mz_sink_message::{command, fill};
+
 use super::row::{KeyColumns, KeyId, OwnedRow, hash, values};
 use crate::catalog::Object;
 use crate::classify::{ErrorClass, Phase, classify};
@@ -391,7 +393,7 @@ fn redact(mut failure: SourceError) -> SourceError {
     {
         error.message = format!("the query for the rows of duplicated keys failed with {code}");
         error.detail = None;
-        error.hint = Some("`mz-wasm-sink resnapshot` reads the view again".into());
+        error.remedy = fill("{} reads the view again", [command("resnapshot")]);
     }
     failure
 }

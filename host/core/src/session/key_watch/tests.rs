@@ -187,7 +187,7 @@ impl Script {
             code: Some("XX000".into()),
             message: "total result exceeds max size of 1.0 MiB".into(),
             detail: None,
-            hint: None,
+            remedy: Vec::new(),
         };
         self.handle(LOOKUP, SourceEvent::Fetched(Err(error)))?;
         self.drain();

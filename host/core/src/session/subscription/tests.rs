@@ -47,7 +47,7 @@ fn server_error(message: &str) -> ServerError {
         code: Some("XX000".into()),
         message: message.into(),
         detail: None,
-        hint: None,
+        remedy: Vec::new(),
     }
 }
 

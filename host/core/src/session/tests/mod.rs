@@ -129,7 +129,7 @@ fn server_error(code: &str, message: &str) -> ServerError {
         code: Some(code.into()),
         message: message.into(),
         detail: None,
-        hint: None,
+        remedy: Vec::new(),
     }
 }
 
@@ -139,7 +139,7 @@ fn broken() -> ServerError {
         code: None,
         message: "connection closed".into(),
         detail: None,
-        hint: None,
+        remedy: Vec::new(),
     }
 }
 

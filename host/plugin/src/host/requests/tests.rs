@@ -86,7 +86,7 @@ fn a_request_is_open_until_it_or_its_retry_is_finished() {
 fn classified(requests: &Requests, code: &str) -> String {
     let error = SinkError::Retryable(Failure {
         code: code.into(),
-        message: String::new(),
+        message: "".into(),
         retry_after_ms: None,
     });
     match requests.classify(error) {
@@ -122,7 +122,7 @@ fn any_failure_after_throttling_carries_the_delay() {
     let delay = |requests: &Requests, code: &str| {
         let error = SinkError::Retryable(Failure {
             code: code.into(),
-            message: String::new(),
+            message: "".into(),
             retry_after_ms: None,
         });
         match requests.classify(error) {

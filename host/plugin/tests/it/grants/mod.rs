@@ -252,7 +252,7 @@ fn sink(engine: &Engine, file: &Path, http: HttpClient, config: &serde_json::Val
 fn told<T: std::fmt::Debug>(result: Result<T, SinkError>) -> String {
     match result {
         Err(SinkError::Permanent(failure)) => {
-            let message = failure.message;
+            let message = failure.message.to_string();
             let own = message.split_once("; ").map(|(own, _)| own.to_owned());
             own.unwrap_or(message)
         }
@@ -330,7 +330,10 @@ async fn a_server_is_reached_only_while_its_authority_is_trusted() {
         match exchange.wait().await {
             Ok(answer) => assert!(trusted && answer.status == 200),
             Err(HttpError::NotSent(text)) => {
-                assert!(!trusted && text.contains("certificate"), "{text}");
+                assert!(
+                    !trusted && text.to_string().contains("certificate"),
+                    "{text}"
+                );
             }
             Err(other) => panic!("{other:?}"),
         }

@@ -140,7 +140,7 @@ impl<'a> Details<'a> {
         let found = found
             .map(|text| Checkpoint::parse(text, sink_id))
             .transpose();
-        let found = found.map_err(|e| Failure::failed_with("checkpoint-unusable", e.message()))?;
+        let found = found.map_err(|e| Failure::failed("checkpoint-unusable", e.message()))?;
         let committed = found.as_ref().and_then(|found| found.frontier);
         let written = standing.frontiers.iter().map(|found| found.write);
         let written = written.filter(|write| *write != CLOSED).max();
@@ -209,7 +209,6 @@ impl<'a> Details<'a> {
         self.worker = worker;
     }
 
-    #[allow(clippy::disallowed_methods, reason = "a guest's text")]
     pub(super) fn text(&self, audience: &Audience) -> String {
         let worker = self
             .worker
@@ -263,7 +262,7 @@ impl<'a> Details<'a> {
         }
         let letters = match self.letters.as_deref() {
             None => Message::new("not stored: dead_letter.path is not set"),
-            Some(all @ [.., last]) => Message::from_guest(&last.message).after(format!(
+            Some(all @ [.., last]) => Message::new(&last.message).after(format!(
                 "{}, of which {} superseded; the latest was rejected at {} ({}): ",
                 all.len(),
                 all.len() - self.position.dead_letters.unwrap_or(0),

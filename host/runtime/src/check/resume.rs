@@ -5,8 +5,7 @@ use mz_sink_core::checkpoint::Checkpoint;
 use mz_sink_core::recovery::{Cause, Forecast, Recovery};
 use mz_sink_core::release::resume_as_of;
 use mz_sink_core::types::{CLOSED, Frontier, View};
-
-use super::{Finding, Level};
+use mz_sink_message::{Finding, Level, Message, command, setting};
 
 /// Checks whether a run can continue from the `stored` checkpoint. Returns the findings, and
 /// the frontier from which the run would resume.
@@ -19,10 +18,10 @@ pub fn check_checkpoint(
     let over = forecast.objects.iter().filter_map(|found| {
         let error = found.object.check_not_over(config.up_to?).err()?;
         let name = found.object.name();
-        Some(Finding::bad("up-to", &name, Level::Error, error))
+        Some(Finding::new("up-to", &name, Level::Error, error.message()))
     });
     let ok = |text: &str| Finding::ok("checkpoint", "", text);
-    let bad = |level, text: &dyn ToString| Finding::bad("checkpoint", "", level, text.to_string());
+    let bad = |level, message: Message| Finding::new("checkpoint", "", level, message);
     let Some(stored) = stored else {
         let text = "none yet: a run begins with a snapshot";
         let mut findings = vec![ok(text)];
@@ -31,25 +30,28 @@ pub fn check_checkpoint(
     };
     let found = match Checkpoint::parse(stored, &config.sink_id) {
         Ok(found) => found,
-        Err(error) => return (vec![bad(Level::Error, &error)], None),
+        Err(error) => return (vec![bad(Level::Error, error.message())], None),
     };
     let mut findings = Vec::new();
     if found.component != config.component_digest {
-        let text = format!(
-            "a different component wrote the checkpoint ({}); pin component.digest if you did not \
-         intend to change the component",
+        let text = Message::new(format!(
+            "a different component wrote the checkpoint ({})",
             found.component
+        ))
+        .advise_with(
+            "pin {} if you did not intend to change the component",
+            [setting("component.digest")],
         );
-        findings.push(bad(Level::Warning, &text));
+        findings.push(bad(Level::Warning, text));
     }
     let names: Vec<_> = views.iter().map(|view| view.name.as_str()).collect();
     match forecast.spec.settings().schema.removed(&found, &names) {
         Ok(removed) => findings.extend(removed.into_iter().map(|view| {
             let text = "it is no longer configured, so a run removes it from the sink";
-            Finding::bad("resume", &view.object, Level::Warning, text)
+            Finding::new("resume", &view.object, Level::Warning, text)
         })),
         Err(error) => {
-            findings.push(bad(Level::Error, &error));
+            findings.push(bad(Level::Error, error.message()));
             return (findings, None);
         }
     }
@@ -67,7 +69,7 @@ pub fn check_checkpoint(
             None
         };
         findings.push(match (predicted, found.frontier) {
-            (Err(error), _) => Finding::bad("resume", &name, Level::Error, error),
+            (Err(error), _) => Finding::new("resume", &name, Level::Error, error.message()),
             (Ok((Cause::Nothing, ..)), None) => {
                 Finding::ok("resume", &name, "begins with a snapshot")
             }
@@ -83,11 +85,12 @@ pub fn check_checkpoint(
         None => ok("nothing is committed yet: a run begins with a snapshot"),
         Some(CLOSED) => ok("everything is committed, and the views can never change"),
         Some(frontier) if config.up_to.is_some_and(|up_to| up_to <= frontier) => {
-            let text = format!(
+            let text = Message::new(format!(
                 "committed up to {frontier}, and source.up_to is before that: a run ends \
-             immediately; choose a later time, or remove it"
-            );
-            bad(Level::Warning, &text)
+                         immediately"
+            ))
+            .advise("choose a later time, or remove it");
+            bad(Level::Warning, text)
         }
         Some(frontier) => {
             let text = format!("committed up to {frontier}, epoch {}", found.epoch);
@@ -106,12 +109,12 @@ fn explain(
 ) -> Finding {
     let name = object.name();
     let effect = recovery.effect_after(changes);
-    let bad = |level, text: &str| Finding::bad("resume", &name, level, text);
+    let bad = |level, message: Message| Finding::new("resume", &name, level, message);
     let read = object.frontiers.map(|frontiers| frontiers.read);
     if recovery == Recovery::Resume {
         let Some(read) = read else {
             let text = "cannot determine how far back its history reaches";
-            return bad(Level::Warning, text);
+            return bad(Level::Warning, text.into());
         };
         let margin = resume_as_of(frontier).saturating_sub(read) / 1000;
         let mut text = format!("{effect}; history reaches {margin} s further back");
@@ -139,11 +142,17 @@ fn explain(
     };
     match (recovery, cause) {
         (Recovery::Stop, Cause::HistoryLost) => {
-            let remedy = "set source.on_history_loss, or run `mz-wasm-sink resnapshot`";
-            bad(Level::Error, &format!("{reason}; {remedy}"))
+            let parts = [setting("source.on_history_loss"), command("resnapshot")];
+            bad(
+                Level::Error,
+                Message::new(reason).advise_with("set {}, or run {}", parts),
+            )
         }
-        (Recovery::Stop, _) => bad(Level::Error, &format!("{reason}; a run {effect}")),
-        (_, Cause::HistoryLost) => bad(Level::Warning, &format!("{reason}; a run {effect}")),
-        _ => bad(Level::Warning, &format!("{reason}, so a run {effect}")),
+        (Recovery::Stop, _) => bad(Level::Error, format!("{reason}; a run {effect}").into()),
+        (_, Cause::HistoryLost) => bad(Level::Warning, format!("{reason}; a run {effect}").into()),
+        _ => bad(
+            Level::Warning,
+            format!("{reason}, so a run {effect}").into(),
+        ),
     }
 }

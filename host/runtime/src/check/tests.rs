@@ -7,7 +7,10 @@ use mz_sink_core::session::OnHistoryLoss;
 use mz_sink_core::session::{SessionConfig, ViewConfig};
 use mz_sink_core::types::{CLOSED, Column, ColumnType, Envelope, Frontier, View};
 
-use super::*;
+use mz_sink_message::{Finding, Level};
+
+use super::object::*;
+use super::resume::*;
 
 fn object() -> Object {
     let column = |name: &str, ty, nullable| Column {
@@ -158,7 +161,7 @@ fn an_object_that_cannot_be_read_is_an_error_with_a_remedy() {
         assert_eq!(found(&object(), check).level, Level::Ok);
         let finding = found(&bad, check);
         assert_eq!(finding.level, Level::Error);
-        assert!(finding.remedy.is_some(), "{finding:?}");
+        assert!(!finding.message.remedy().is_empty(), "{finding:?}");
     }
 }
 

@@ -5,8 +5,9 @@ use mz_sink_core::catalog::{Refresh, ResolvedObject, Table};
 use mz_sink_core::classify::is_retention_unavailable;
 use mz_sink_core::recovery::{Forecast, Recovery};
 use mz_sink_core::server_error::ServerError;
+use mz_sink_message::{Finding, Level, Message, assign, fill, setting, text};
 
-use super::{Finding, Level, fitness};
+use super::object::fitness;
 
 /// Whether a server accepts `RETAIN HISTORY`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,13 +44,15 @@ pub fn check_history(
         match (finding.check, &found.object.index) {
             ("index", Some(index)) if spec.holds(found, config) => {
                 let index = mz_sink_message::names::quoted_if_bare(index);
-                let text =
+                let held =
                     format!("{index} is read, and its history is held in the cluster's memory");
-                *finding = Finding::ok("index", &finding.subject, text);
+                *finding = Finding::ok("index", &finding.subject, held);
             }
             ("index", None) if found.object.is_computed() => {
-                finding.message +=
-                    ", so the cluster computes it again for each resume and each slice";
+                finding.message = finding
+                    .message
+                    .clone()
+                    .append(", so the cluster computes it again for each resume and each slice");
             }
             ("retention", _) if found.resumable_for() < config.commit_lag() => {
                 *finding = short_retention(found, support, forecast);
@@ -92,7 +95,7 @@ fn short_retention(
         found.object.sql_name(),
         needed.as_secs().div_ceil(3600).max(1)
     );
-    let mut retain = match support {
+    let retain: String = match support {
         _ if found.object.is_computed() => "read a materialized view with RETAIN HISTORY".into(),
         RetentionSupport::Available => alter,
         RetentionSupport::Unknown => format!("if the server offers it, {alter}"),
@@ -102,25 +105,31 @@ fn short_retention(
             .into(),
     };
     let is_held = spec.holds(found, config);
-    if is_held && found.object.check_index().is_err() {
-        retain = format!("set materialize.cluster to a cluster without the index, and {retain}");
-    }
-    let remedy = if is_held {
+    let mut remedy = Vec::new();
+    if is_held {
         message += ". The sink holds history while it runs, and after a stop it ";
         message += recovery.effect();
-        format!("to resume after a stop, {retain}")
-    } else if found.object.has_own_timeline {
-        retain
-    } else {
-        format!("set source.hold_limit = \"15m\" to hold history while the sink runs, or {retain}")
-    };
+        remedy.push(text("to resume after a stop, "));
+        if found.object.check_index().is_err() {
+            let cluster = setting("materialize.cluster");
+            remedy.extend(fill(
+                "set {} to a cluster without the index, and ",
+                [cluster],
+            ));
+        }
+    } else if !found.object.has_own_timeline {
+        let hold = assign("source.hold_limit", "\"15m\"");
+        remedy.extend(fill(
+            "set {} to hold history while the sink runs, or ",
+            [hold],
+        ));
+    }
+    remedy.push(text(retain));
     if is_held && recovery == Recovery::Resync {
         return Finding::ok("retention", &found.object.name(), message);
     }
     let starts = is_held || config.allow_short_retention || kept >= config.commit_lag();
-    Finding {
-        level: if starts { Level::Warning } else { Level::Error },
-        remedy: Some(remedy),
-        ..Finding::ok("retention", &found.object.name(), message)
-    }
+    let level = if starts { Level::Warning } else { Level::Error };
+    let message = Message::new(message).advise_parts(remedy);
+    Finding::new("retention", &found.object.name(), level, message)
 }

@@ -5,8 +5,7 @@ use mz_sink_core::recovery::SinkSpec;
 use mz_sink_core::session::{KeyCheck, SessionConfig, ViewConfig};
 use mz_sink_core::statements::identifier;
 use mz_sink_core::types::View;
-
-use crate::{Finding, Level};
+use mz_sink_message::{Finding, Level, Message, assign, setting};
 
 /// Checks an object's index, retention and timeline, and returns one finding for each.
 pub fn fitness(object: &Object, kind: &str, config: &SessionConfig) -> Vec<Finding> {
@@ -15,7 +14,7 @@ pub fn fitness(object: &Object, kind: &str, config: &SessionConfig) -> Vec<Findi
     findings.push(match object.check_index() {
         Ok(()) if object.index.is_some() => Finding::ok("index", &name, "its index is read"),
         Ok(()) => Finding::ok("index", &name, "none in this cluster"),
-        Err(error) => Finding::bad("index", &name, Level::Error, error),
+        Err(error) => Finding::new("index", &name, Level::Error, error.message()),
     });
     let needed = config.commit_lag();
     findings.push(match object.check_retention(kind, needed) {
@@ -28,9 +27,9 @@ pub fn fitness(object: &Object, kind: &str, config: &SessionConfig) -> Vec<Findi
             )
         }
         Err(error) if config.allow_short_retention => {
-            Finding::bad("retention", &name, Level::Warning, error)
+            Finding::new("retention", &name, Level::Warning, error.message())
         }
-        Err(error) => Finding::bad("retention", &name, Level::Error, error),
+        Err(error) => Finding::new("retention", &name, Level::Error, error.message()),
     });
     findings.push(match object.check_timeline(config.views.len()) {
         Ok(()) if config.views.len() == 1 => Finding::ok(
@@ -39,7 +38,7 @@ pub fn fitness(object: &Object, kind: &str, config: &SessionConfig) -> Vec<Findi
             "there is no other object to compare with",
         ),
         Ok(()) => Finding::ok("timeline", &name, "milliseconds since the epoch"),
-        Err(error) => Finding::bad("timeline", &name, Level::Error, error),
+        Err(error) => Finding::new("timeline", &name, Level::Error, error.message()),
     });
     findings
 }
@@ -58,19 +57,23 @@ pub fn view(
     let view = object
         .with_key_column(&configured.key)
         .view(called, &configured.key, config.envelope)
-        .map_err(|error| Finding::bad("key", &name, Level::Error, error))?;
+        .map_err(|error| Finding::new("key", &name, Level::Error, error.message()))?;
     let nullable = view.key.iter().map(|i| &view.columns[*i]);
     let nullable: Vec<_> = nullable
         .filter(|column| column.nullable)
         .map(|column| column.name.as_str())
         .collect();
     let finding = (!nullable.is_empty()).then(|| {
-        let text = format!(
-            "{} can be NULL, which events and tables in PostgreSQL 15 or later can hold in a key; for \
-             another target, choose columns that are never NULL, or replace NULL with COALESCE in the view",
+        let text = Message::new(format!(
+            "{} can be NULL, which events and tables in PostgreSQL 15 or later can hold \
+                     in a key",
             mz_sink_message::names::quoted(&nullable)
+        ))
+        .advise(
+            "for another target, choose columns that are never NULL, or replace NULL with \
+                 COALESCE in the view",
         );
-        Finding::bad("key-nulls", &name, Level::Warning, text)
+        Finding::new("key-nulls", &name, Level::Warning, text)
     });
     Ok((view, finding))
 }
@@ -85,7 +88,7 @@ pub fn check_key(spec: &SinkSpec, found: &ResolvedObject, key: &[String]) -> Fin
         _ if found.proves(key) => ok("proved unique by Materialize"),
         _ if spec.watches_key(found, key) => Finding::ok("key-proof", &name, watched_key(key)),
         KeyCheck::Trust => ok("trusted to be unique"),
-        _ => Finding::bad("key-proof", &name, Level::Warning, unproved_key(key)),
+        _ => Finding::new("key-proof", &name, Level::Warning, unproved_key(key)),
     }
 }
 
@@ -102,12 +105,16 @@ pub fn watched_key(key: &[String]) -> String {
 
 /// Returns the warning for a key that is neither proved unique nor checked for duplicates at run
 /// time.
-pub fn unproved_key(key: &[String]) -> String {
-    format!(
-        "the key ({}) is not proved unique, and a temporary duplicate would silently delete its row \
-         from the target; use GROUP BY or DISTINCT ON in the view, or set source.key_check = \
-         \"watch\" to detect duplicates, or \"trust\" if there can be none",
+pub fn unproved_key(key: &[String]) -> Message {
+    Message::new(format!(
+        "the key ({}) is not proved unique, and a temporary duplicate would silently \
+                 delete its row from the target",
         key.join(", ")
+    ))
+    .advise_with(
+        "use GROUP BY or DISTINCT ON in the view, or set {} to detect duplicates, or \
+             \"trust\" if there can be none",
+        [assign("source.key_check", "\"watch\"")],
     )
 }
 
@@ -130,12 +137,15 @@ pub fn key(object: &Object, answer: &Table) -> Finding {
     let name = object.name();
     match answer.rows.is_empty() {
         true => Finding::ok("key", &name, "no two rows have the same key now"),
-        false => Finding::bad(
+        false => Finding::new(
             "key",
             &name,
             Level::Error,
-            "several rows have the same key, so the target cannot hold all of them; choose \
-             different columns in source.key, or make the key unique",
+            Message::new("several rows have the same key, so the target cannot hold all of them")
+                .advise_with(
+                    "choose different columns in {}, or make the key unique",
+                    [setting("source.key")],
+                ),
         ),
     }
 }
