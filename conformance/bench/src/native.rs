@@ -8,7 +8,7 @@ use anyhow::Context as _;
 use mz_sink_connect::{ConnectOptions, Names};
 use mz_sink_core::batch::{BatchRows, Failure, SinkError};
 use mz_sink_core::chunk as core_chunk;
-use mz_sink_core::recovery::{Settings, SinkSpec};
+use mz_sink_core::recovery::SinkSpec;
 use mz_sink_core::session::{SessionConfig, ViewConfig};
 use mz_sink_core::types::{self as core_types, Envelope};
 use mz_sink_driver::{LogDeadLetters, Options, Progress, SpillFiles};
@@ -96,11 +96,10 @@ pub fn sources(connect: &ConnectOptions, options: &Options) -> Vec<Materialize> 
 
 /// Streams large snapshots, as the program does.
 pub fn spec(options: &Options) -> SinkSpec {
-    let settings = Settings {
+    SinkSpec {
         stream_above: Some(32 << 20),
-        ..Settings::default()
-    };
-    SinkSpec::of(&options.session, settings)
+        ..SinkSpec::of(&options.session)
+    }
 }
 
 #[derive(Clone)]

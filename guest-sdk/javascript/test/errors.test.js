@@ -3,6 +3,7 @@ import { test } from 'node:test';
 
 import { SinkError, conflict, permanent, retryable, unknown } from '../index.js';
 import { contractError } from '../src/error.js';
+import { setReporter } from '../src/traceback.js';
 import { open } from '../testing/index.js';
 import { seeing } from './support.js';
 
@@ -107,4 +108,12 @@ test('what a sink may not be is told when it is built', async () => {
     kind: 'permanent',
     message: /must be a string or undefined/,
   });
+});
+
+test('a remedy is sent in a line of its own', () => {
+  const lines = [];
+  setReporter((...line) => lines.push(line));
+  const error = permanent('full', 'the target is full', { remedy: 'free some space' });
+  assert.equal(contractError(error, 'write').val.message, 'the target is full');
+  assert.deepEqual(lines, [['', 'mz:remedy', 'free some space']]);
 });

@@ -103,6 +103,13 @@ class ErrorsTest(unittest.TestCase):
         self.assertTrue(log.lines[-1][1].startswith("ValueError: éé"))
         self.assertLess(len(log.lines[-1][1].encode()), 8192)
 
+    def test_a_remedy_is_sent_in_a_line_of_its_own(self) -> None:
+        error = Permanent("full", "the target is full", remedy="free some space")
+        sink = OpenSink(failing(lambda: None, raising(error)), VIEWS)
+        with self.assertRaisesRegex(Permanent, "^the target is full$"):
+            sink.write()
+        self.assertEqual(log.lines[-1], ("trace", "", {"mz:remedy": "free some space"}))
+
 
 if __name__ == "__main__":
     unittest.main()

@@ -118,7 +118,14 @@ fn fingerprint(request: &Request) -> u64 {
 
 fn ignored(outcome: &str, retry_after_ms: Option<u32>) -> Error {
     let message = format!("the sink ignored a request that got {outcome}");
-    Error::Retryable(Failure::new("request-failed", message).advise("check each one with `success()?`, or call `host.mark_handled()` if you have dealt with it").retry_after_ms(retry_after_ms))
+    Error::Retryable(
+        Failure::new("request-failed", message)
+            .advise(
+                "check each one with `success()?`, or call `host.mark_handled()` if you have \
+                 dealt with it",
+            )
+            .retry_after_ms(retry_after_ms),
+    )
 }
 
 impl Unresolved {

@@ -108,8 +108,8 @@ pub fn check(
         return Ok(());
     }
     let message = format!(
-        "{} of the {view_rows} rows of view `{name}` were rejected, so readers would lose \
-             {lost} of their {present} rows. The sink has removed none of them",
+        "{} of the {view_rows} rows of view `{name}` were rejected, so readers would lose {lost} \
+         of their {present} rows. The sink has removed none of them",
         counts.rejected
     );
     Err(

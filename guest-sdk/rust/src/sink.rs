@@ -150,7 +150,7 @@ pub trait Retire: Sink {
 /// Extra checks, for example for missing permissions, that only `mz-wasm-sink check` runs:
 /// `export!(MySink<Imports>, Diagnose)`.
 pub trait Diagnose: Sink {
-    /// Returns warnings, each in the form "problem; remedy". An error means that the sink cannot
+    /// Returns warnings, which the host prints as they are. An error means that the sink cannot
     /// run. This must not change the target.
     fn diagnose(&mut self) -> Result<Vec<String>, Error>;
 }

@@ -209,3 +209,13 @@ impl Batch for ChunkBatch {
         self.reject(row, category, message)
     }
 }
+
+/// Returns the text of a log line as the host shows it: the message, followed by any remedy.
+pub fn logged_text(message: &str, fields: &[(&str, &str)]) -> String {
+    let remedy = fields
+        .iter()
+        .find(|(name, _)| *name == crate::wording::REMEDY);
+    let mut failure = crate::Failure::new("", message);
+    failure.remedy = remedy.map(|(_, remedy)| (*remedy).into());
+    failure.text()
+}

@@ -17,7 +17,7 @@ pub struct Problem {
     pub code: String,
     /// What happened, and what to do.
     pub detail: String,
-    /// The message as data, in which the problem and its remedy are apart.
+    /// The message as data, in which the problem and its remedy are apart. It may be missing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<Object>)]
     pub parts: Option<Message>,
@@ -31,7 +31,7 @@ impl Problem {
             status: status.as_u16(),
             code: code.into(),
             detail: message.to_string(),
-            parts: Some(message),
+            parts: (!message.remedy().is_empty()).then_some(message),
         }
     }
 
@@ -63,8 +63,8 @@ impl Problem {
     /// The token may not recover sinks.
     pub fn cannot_recover() -> Self {
         let text = Message::new(
-            "this token can list dead letters, but cannot show, replay or discard them, show \
-                 a failure, verify or resnapshot",
+            "this token can list dead letters, but cannot show, replay or discard them, show a \
+             failure, verify or resnapshot",
         )
         .advise("ask the operator for the tenant's `recovery_token`");
         Self::new(StatusCode::FORBIDDEN, "read-only", text)

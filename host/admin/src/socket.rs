@@ -165,7 +165,7 @@ mod tests {
         clear(&path).unwrap();
         assert!(!path.exists());
         fs::write(&path, "mine").unwrap();
-        assert!(matches!(clear(&path), Err(SocketError::Io { .. })));
+        assert!(matches!(clear(&path), Err(SocketError::NotASocket(_))));
         assert!(path.exists());
     }
 

@@ -55,8 +55,8 @@ pub(crate) fn sqs(target: &Target) -> Result<Preset, TargetError> {
         sends_events: true,
         needs_file: identity.map(|_| {
             Message::new("--to does not use the AWS identity of this environment").advise(
-                "run `mz-wasm-sink init` with the same arguments to configure it in a file, \
-                     or set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY",
+                "run `mz-wasm-sink init` with the same arguments to configure it in a file, or \
+                 set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY",
             )
         }),
         ..Preset::default()
@@ -164,8 +164,8 @@ pub(crate) fn pubsub(target: &Target) -> Result<Preset, TargetError> {
         receiver: Some(topic),
         needs_file: key.is_none().then(|| {
             Message::new("--to needs GOOGLE_APPLICATION_CREDENTIALS").advise_with(
-                "set it to the key file of a service account, or run `mz-wasm-sink init` \
-                     with the same arguments and set {} in the file",
+                "set it to the key file of a service account, or run `mz-wasm-sink init` with the \
+                 same arguments and set {} in the file",
                 [setting("signing.google.identity")],
             )
         }),

@@ -49,8 +49,7 @@ mod exported {
             Ok(provider) => provider,
             Err(error) => {
                 // The log begins after this.
-                let text = Message::new(format!("cannot export traces: {error}"))
-                    .advise("check OTEL_EXPORTER_OTLP_*");
+                let text = format!("cannot export traces: {error}; check OTEL_EXPORTER_OTLP_*");
                 crate::output::tell(&text);
                 return None;
             }

@@ -41,7 +41,7 @@ impl Grants {
             Some(proxy) if proxy.username.is_some() != proxy.password_secret.is_some() => {
                 let message = Message::new("must be set together with username")
                     .advise("set both or neither");
-                Err(("grants.proxy.password_secret".into(), message.into()))
+                Err(("grants.proxy.password_secret".into(), message))
             }
             _ => Ok(()),
         }

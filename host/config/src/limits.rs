@@ -193,8 +193,8 @@ impl Limits {
         warn(
             self.memory.saturating_add(self.host_memory) > machine,
             Message::new(format!(
-                "limits.memory and limits.host_memory exceed this machine's {} MiB of \
-                         memory, so the system may kill the process before a limit applies",
+                "limits.memory and limits.host_memory exceed this machine's {} MiB of memory, so \
+                 the system may kill the process before a limit applies",
                 machine / MIB
             ))
             .advise("lower one of them"),
@@ -202,8 +202,8 @@ impl Limits {
         warn(
             self.component.compile_memory > machine,
             Message::new(format!(
-                "limits.component.compile_memory exceeds this machine's {} MiB of \
-                         memory, so the system may kill the process before the limit applies",
+                "limits.component.compile_memory exceeds this machine's {} MiB of memory, so the \
+                 system may kill the process before the limit applies",
                 machine / MIB
             ))
             .advise("lower it"),
@@ -211,8 +211,8 @@ impl Limits {
         warn(
             self.renew_above >= self.memory,
             Message::new(
-                "limits.renew_above is not below limits.memory: a sink that never releases \
-                     memory is stopped before it can get a new instance",
+                "limits.renew_above is not below limits.memory: a sink that never releases memory \
+                 is stopped before it can get a new instance",
             )
             .advise("lower it"),
         );
@@ -221,16 +221,16 @@ impl Limits {
             // sent.
             self.http_request > self.host_memory / 2,
             Message::new(
-                "limits.http_request is more than half of limits.host_memory: a request of \
-                     that size is refused",
+                "limits.http_request is more than half of limits.host_memory: a request of that \
+                 size is refused",
             )
             .advise_with("raise {}", [setting("limits.host_memory")]),
         );
         warn(
             self.idle_timeout <= self.http_timeout,
             Message::new(
-                "limits.idle_timeout is not above limits.http_timeout: one slow response \
-                     aborts the whole call",
+                "limits.idle_timeout is not above limits.http_timeout: one slow response aborts \
+                 the whole call",
             )
             .advise("raise it"),
         );

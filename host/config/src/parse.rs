@@ -117,8 +117,7 @@ fn check_version(table: &toml::Table) -> Result<(), Message> {
     match table.get("version").map(toml::Value::as_integer) {
         None | Some(Some(1..=VERSION)) => Ok(()),
         Some(Some(newer)) if newer > VERSION => Err(Message::new(format!(
-            "the file has version {newer}, but this mz-wasm-sink supports up to version \
-                     {VERSION}"
+            "the file has version {newer}, but this mz-wasm-sink supports up to version {VERSION}"
         ))
         .advise("use a newer mz-wasm-sink")),
         Some(Some(_)) => Err(format!("must be 1 or {VERSION}").into()),

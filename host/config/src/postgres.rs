@@ -65,11 +65,11 @@ impl PostgresConnection {
             (None, None) => {
                 let message =
                     Message::new("is missing").advise("add it, or name a secret with url_secret");
-                return Err(("url", message.into()));
+                return Err(("url", message));
             }
             (Some(_), Some(_)) => {
                 let message = Message::new("conflicts with url").advise("keep one of them");
-                return Err(("url_secret", message.into()));
+                return Err(("url_secret", message));
             }
             _ => {}
         }

@@ -64,8 +64,7 @@ impl Image {
         let name = text.strip_prefix(SCHEME).ok_or("must begin with oci://")?;
         let (name, digest) = name.split_once('@').ok_or(
             Message::new(
-                "has no digest, and a name or tag alone can later resolve to a different \
-                     component",
+                "has no digest, and a name or tag alone can later resolve to a different component",
             )
             .advise("add @sha256: and the digest that the registry shows"),
         )?;

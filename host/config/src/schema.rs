@@ -4,7 +4,7 @@ use std::cell::LazyCell;
 
 use jsonschema::error::ValidationErrorKind;
 use jsonschema::{PatternOptions, ValidationError, Validator};
-use mz_sink_core::declared::{self, Declaration};
+use mz_sink_core::declared::{self, DeclaredColumns};
 use mz_sink_message::Message;
 use serde_json::Value;
 
@@ -137,7 +137,7 @@ pub(super) fn validator(schema_json: &str, config: &Value) -> Result<Validator, 
     }
     let mut schema: Value = serde_json::from_str(schema_json)
         .map_err(|error| unusable(format!("invalid JSON: {error}")))?;
-    Declaration::parse(schema_json).map_err(unusable)?;
+    DeclaredColumns::parse(schema_json).map_err(unusable)?;
     // The names of columns, such as `id`, must not be taken for keywords.
     if let Some(keywords) = schema.as_object_mut() {
         keywords.remove(declared::KEYWORD);

@@ -97,8 +97,8 @@ pub(super) fn from_env(name: &str, value: Option<&String>) -> Result<String, Mes
     match value.map(|value| mz_sink_files::without_bom(value)) {
         Some(value) if !value.is_empty() => Ok(value.into()),
         _ if !may_be_variable(name) => Err(Message::new(
-            "there is no environment variable of this name (not shown, because it may be \
-                     the secret itself)",
+            "there is no environment variable of this name (not shown, because it may be the \
+             secret itself)",
         )
         .advise("use the name of a variable that holds the secret")),
         Some(_) => {
@@ -172,8 +172,8 @@ fn from_command(command: &[String], limit: Duration, pauses_ms: &[u64]) -> Resul
     }
     match written {
         _ if !status.success() => Err(Message::new(format!(
-            "{program} failed ({status}), and its standard error is hidden because it \
-                     may contain secrets"
+            "{program} failed ({status}), and its standard error is hidden because it may contain \
+             secrets"
         ))
         .advise("run the command manually, as the same user, to see why")),
         Ok(text) => trimmed(text.flatten().unwrap_or_default()).ok_or_else(|| {

@@ -3,8 +3,10 @@
 use std::time::Duration;
 
 use mz_sink_core::catalog::{CatalogError, ObjectRef, split_name};
-use mz_sink_core::evolution::{OnSchemaChange, SchemaPolicy};
-use mz_sink_core::recovery::{Holds, Resync, Settings};
+use mz_sink_core::evolution::OnSchemaChange;
+use mz_sink_core::other_rows::OtherRows;
+use mz_sink_core::recovery::{DEFAULT_HOLD_LIMIT, Runner};
+
 use mz_sink_core::session::{KeyCheck, OnHistoryLoss, OnKeyViolation, OnViewError};
 use mz_sink_core::types::Envelope;
 use mz_sink_message::{Message, setting};
@@ -46,8 +48,8 @@ pub struct Source {
     hold_limit: Option<Duration>,
     allow_short_retention: Option<bool>,
     /// What to do when the history since the last commit is lost.
-    #[schemars(schema_with = "variants::<HistoryLossSetting>")]
-    on_history_loss: Option<HistoryLossSetting>,
+    #[schemars(schema_with = "variants::<OnHistoryLoss>")]
+    pub on_history_loss: Option<OnHistoryLoss>,
     /// How to treat a key that Materialize has not proved unique.
     #[schemars(schema_with = "variants::<KeyCheck>")]
     key_check: Option<KeyCheck>,
@@ -102,20 +104,6 @@ fn object_name<'de, D: Deserializer<'de>>(deserializer: D) -> Result<ObjectRef, 
     String::deserialize(deserializer).map(ObjectRef::Named)
 }
 
-/// What to do when the history since the last commit is gone.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-enum HistoryLossSetting {
-    /// Send only the difference from what was delivered.
-    Resync,
-    /// Stop.
-    Stop,
-    /// Take a new snapshot of the object.
-    Resnapshot,
-    /// Continue from now, skipping the lost changes.
-    SkipToNow,
-}
-
 /// What to do when columns were added to an object.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
@@ -168,7 +156,45 @@ impl Source {
     /// Returns whether the operator has asked the sink to stop instead of closing a gap. Following
     /// a schema change or waiting for a failing view would leave a gap too.
     pub(crate) fn refuses_gaps(&self) -> bool {
-        self.on_history_loss == Some(HistoryLossSetting::Stop)
+        self.on_history_loss == Some(OnHistoryLoss::Stop)
+    }
+
+    /// Returns the object name or query of each view.
+    pub fn objects(&self) -> Vec<ObjectRef> {
+        self.views().into_iter().map(|view| view.object).collect()
+    }
+
+    /// Returns `source.on_schema_change`, or its default.
+    pub fn on_schema_change(&self) -> OnSchemaChange {
+        let default = if self.refuses_gaps() {
+            OnSchemaChange::Stop
+        } else {
+            OnSchemaChange::Follow
+        };
+        self.on_schema_change.unwrap_or(default)
+    }
+
+    /// Returns `source.on_view_error`, or its default.
+    pub fn on_view_error(&self) -> OnViewError {
+        let default = if self.refuses_gaps() {
+            OnViewError::Stall
+        } else {
+            OnViewError::Wait
+        };
+        self.on_view_error.unwrap_or(default)
+    }
+
+    /// Returns `source.key_check`, or its default.
+    pub fn key_check(&self) -> KeyCheck {
+        self.key_check.unwrap_or(KeyCheck::Watch)
+    }
+
+    /// Returns how long the process holds history. By default it does so unless the operator has
+    /// chosen another way to deal with short retention.
+    pub fn hold_limit(&self) -> Option<Duration> {
+        let resyncs = matches!(self.on_history_loss, None | Some(OnHistoryLoss::Resync));
+        let by_default = resyncs && self.allow_short_retention.is_none();
+        self.hold_limit.or(by_default.then_some(DEFAULT_HOLD_LIMIT))
     }
 
     /// Returns the field and the problem if `query` cannot be used as it is written.
@@ -196,9 +222,6 @@ impl Source {
     }
 }
 
-/// A smaller snapshot fits into the default buffer, and is not worth a hold and a second count.
-const STREAM_ABOVE: u64 = 32 << 20;
-
 impl Config {
     /// `source.typed_values`, unless it is omitted.
     pub fn typed_values(&self) -> Option<bool> {
@@ -210,69 +233,31 @@ impl Config {
         self.source.typed_values = Some(true);
     }
 
-    /// The settings from which a [`SinkSpec`] is resolved.
-    pub fn source_settings(&self) -> Settings {
-        let section = &self.source;
-        let objects = section.views().into_iter().map(|view| view.object);
-        let (on_change, on_view_error) = if section.refuses_gaps() {
-            (OnSchemaChange::Stop, OnViewError::Stall)
-        } else {
-            (OnSchemaChange::Follow, OnViewError::Wait)
-        };
-        let mut schema = SchemaPolicy::default();
-        schema.on_change = section.on_schema_change.unwrap_or(on_change);
-        schema.other_rows = self.target.other_rows;
-        Settings {
-            objects: objects.collect(),
-            allowed_objects: self.allowed_objects.clone(),
-            resync: match section.on_history_loss {
-                None => Resync::Auto,
-                Some(HistoryLossSetting::Resync) => Resync::Always,
-                Some(_) => Resync::Never,
-            },
-            on_history_loss: match section.on_history_loss {
-                None | Some(HistoryLossSetting::Resync | HistoryLossSetting::Stop) => {
-                    OnHistoryLoss::Stall
-                }
-                Some(HistoryLossSetting::Resnapshot) => OnHistoryLoss::Resnapshot,
-                Some(HistoryLossSetting::SkipToNow) => OnHistoryLoss::SkipToNow,
-            },
-            on_view_error: section.on_view_error.unwrap_or(on_view_error),
-            schema,
-            holds: match (section.hold_limit, section.allow_short_retention) {
-                (Some(limit), _) => Holds::UpTo(limit),
-                (None, None) => Holds::Auto,
-                (None, Some(_)) => Holds::Never,
-            },
-            retry_attempts: self.retry.attempts,
-            key_check: section.key_check.unwrap_or(KeyCheck::Watch),
-            keeps_duplicated_keys: true,
-            stream_above: Some(STREAM_ABOVE),
-            memory_budget: Some(self.memory_budget()),
-            runner: self.runner,
-        }
+    /// Returns the name patterns of the objects that a tenant's sink may read.
+    pub fn allowed_objects(&self) -> Option<Vec<String>> {
+        self.allowed_objects.clone()
+    }
+
+    /// Returns `target.other_rows`, unless it is omitted.
+    pub fn other_rows(&self) -> Option<OtherRows> {
+        self.target.other_rows
+    }
+
+    /// Returns whether the sink runs on its own or under `serve`.
+    pub fn runner(&self) -> Runner {
+        self.runner
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use mz_sink_core::recovery::{Cause, Recovery, SinkSpec};
-    use mz_sink_core::types::Guarantee;
 
     use super::*;
     use crate::tenants::{Documents, Serve, SinkName};
 
-    fn spec(guarantee: Guarantee, settings: &str) -> SinkSpec {
-        let text = format!(
-            "sink_id = 's'\nmaterialize.url = 'postgres://h'\n[source]\nobject = 't'\n{settings}"
-        );
-        let config = Config::parse(&text, "c.toml".as_ref(), |_| None).expect("valid");
-        SinkSpec::resolve(config.source_settings(), guarantee, Vec::new())
-    }
-
     #[test]
     fn the_defaults_ignore_the_version_and_explicit_settings_win() {
-        const DEFAULTS: &str = "(Watch, Follow, Wait, true)";
+        const DEFAULTS: &str = "(Watch, Follow, Wait)";
         let explicit = "source.key_check = 'trust'\nsource.on_schema_change = 'stop'\n\
                         source.on_view_error = 'stop'";
         let stops = "source.on_history_loss = 'stop'";
@@ -286,13 +271,9 @@ mod tests {
                 DEFAULTS,
                 "watch follow wait",
             ),
-            (stops, "(Watch, Stop, Stall, true)", "watch stop stop"),
-            (
-                &follows,
-                "(Watch, Follow, Stall, true)",
-                "watch follow stop",
-            ),
-            (explicit, "(Trust, Stop, Stall, true)", "trust stop stop"),
+            (stops, "(Watch, Stop, Stall)", "watch stop stop"),
+            (&follows, "(Watch, Follow, Stall)", "watch follow stop"),
+            (explicit, "(Trust, Stop, Stall)", "trust stop stop"),
         ] {
             let own = format!("{top}\ncomponent.file = 'builtin:webhook'\nsource.object = 'd.s.t'");
             let url = "materialize.url = 'postgres://h'";
@@ -310,12 +291,11 @@ mod tests {
             };
             let listing = documents.listing("/none".as_ref(), Serve::default(), |_| None);
             let sink = listing.sinks[&name].as_ref().expect("valid");
-            for it in [&alone, &sink.config].map(Config::source_settings) {
+            for source in [&alone.source, &sink.config.source] {
                 let found = (
-                    it.key_check,
-                    it.schema.on_change,
-                    it.on_view_error,
-                    it.keeps_duplicated_keys,
+                    source.key_check(),
+                    source.on_schema_change(),
+                    source.on_view_error(),
                 );
                 assert_eq!(format!("{found:?}"), expected, "{top}");
             }
@@ -345,52 +325,23 @@ mod tests {
 
     #[test]
     fn holds_are_the_default_only_where_no_history_setting_is_written() {
-        use Guarantee::{AtLeastOnce, Convergent, Transactional};
-        for (guarantee, settings, expected) in [
-            (Transactional, "", Some((900, true))),
-            (Convergent, "hold_limit = '1m'", Some((60, true))),
-            (Convergent, "on_history_loss = 'stop'", None),
-            (Convergent, "allow_short_retention = true", None),
-            (Convergent, "allow_short_retention = false", None),
-            (
-                Convergent,
-                "on_history_loss = 'stop'\nhold_limit = '1m'",
-                Some((60, false)),
-            ),
-            (AtLeastOnce, "", Some((900, false))),
-            (
-                AtLeastOnce,
-                "on_history_loss = 'resync'",
-                Some((900, false)),
-            ),
-            (AtLeastOnce, "hold_limit = '1m'", Some((60, false))),
+        for (settings, expected) in [
+            ("", Some(900)),
+            ("hold_limit = '1m'", Some(60)),
+            ("on_history_loss = 'resync'", Some(900)),
+            ("on_history_loss = 'stop'", None),
+            ("on_history_loss = 'resnapshot'", None),
+            ("on_history_loss = 'skip-to-now'", None),
+            ("allow_short_retention = true", None),
+            ("allow_short_retention = false", None),
+            ("on_history_loss = 'stop'\nhold_limit = '1m'", Some(60)),
         ] {
-            let spec = spec(guarantee, settings);
-            let refills =
-                guarantee != AtLeastOnce && spec.preferred(Cause::HistoryLost) != Recovery::Stop;
-            let found = spec.hold_limit().map(|limit| (limit.as_secs(), refills));
-            assert_eq!(found, expected, "{guarantee:?} {settings}");
-        }
-    }
-
-    #[test]
-    fn resync_is_the_default_and_explicit_settings_keep_their_meaning() {
-        use Guarantee::{AtLeastOnce, Convergent, Transactional};
-        let follows = "on_history_loss = 'stop'\non_schema_change = 'follow'";
-        for (guarantee, settings, resyncs, keeps_ledger) in [
-            (AtLeastOnce, "", true, true),
-            (AtLeastOnce, "hold_limit = '15min'", true, true),
-            (AtLeastOnce, "on_history_loss = 'skip-to-now'", false, true),
-            (AtLeastOnce, follows, false, true),
-            (Convergent, "", true, true),
-            (Convergent, follows, false, false),
-            (Convergent, "on_history_loss = 'resnapshot'", false, false),
-            (Transactional, "", true, false),
-            (Transactional, "on_history_loss = 'resync'", true, true),
-        ] {
-            let spec = spec(guarantee, settings);
-            let found = (spec.settings().resync != Resync::Never, spec.resyncs());
-            assert_eq!(found, (resyncs, keeps_ledger), "{guarantee:?} {settings}");
+            let text = format!(
+                "sink_id = 's'\nmaterialize.url = 'postgres://h'\n[source]\nobject = 't'\n{settings}"
+            );
+            let config = Config::parse(&text, "c.toml".as_ref(), |_| None).expect("valid");
+            let found = config.source.hold_limit().map(|limit| limit.as_secs());
+            assert_eq!(found, expected, "{settings}");
         }
     }
 }

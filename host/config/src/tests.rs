@@ -51,7 +51,7 @@ fn the_example_shows_the_defaults() {
                     config.source.on_key_violation,
                     config.source.on_new_columns,
                     config.source.refollow,
-                    config.source_settings().on_history_loss,
+                    config.source.on_history_loss,
                 ),
             )
         )

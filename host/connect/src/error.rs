@@ -125,11 +125,13 @@ impl ConnectError {
             },
             Self::Timeout => {
                 let timeout = options.connect_timeout();
-                connection(format!("{} within {timeout:?}", cannot("connect to")))
-                    .with_remedy(about_url("check {}, the network, and that the server is up"))
+                connection(format!("{} within {timeout:?}", cannot("connect to"))).with_remedy(
+                    about_url("check {}, the network, and that the server is up"),
+                )
             }
             Self::NoTls => {
-                let problem = format!("{target} does not offer TLS, which sslmode in {url} requires");
+                let problem =
+                    format!("{target} does not offer TLS, which sslmode in {url} requires");
                 refused(NO_AGREEMENT, problem).with_remedy(vec![text(
                     "connect to a server that does, or set sslmode=disable on a trusted network",
                 )])
@@ -138,13 +140,16 @@ impl ConnectError {
                 .with_remedy(about_url("check sslmode and sslnegotiation in {}")),
             Self::NoPassword => no_password(),
             Self::Scram(ScramError::Mechanism | ScramError::NoChannelBinding) => no_method(),
-            Self::Scram(ScramError::TooManyIterations(_)) => not_authenticated().with_remedy(vec![text(
-                "lower scram_iterations on the server, and then set the role's password again",
-            )]),
+            Self::Scram(ScramError::TooManyIterations(_)) => {
+                not_authenticated().with_remedy(vec![text(
+                    "lower scram_iterations on the server, and then set the role's password again",
+                )])
+            }
             Self::Scram(ScramError::System) => unreachable(),
             Self::Scram(_) => not_authenticated().with_remedy(wrong_server()),
             Self::WrongKind(_) => connection(cannot("use")).with_remedy(about_url(
-                "check the hosts and target_session_attrs in {}, or wait for the failover to finish",
+                "check the hosts and target_session_attrs in {}, or wait for the failover to \
+                 finish",
             )),
             Self::Library(error) => match (server(error), inside(error)) {
                 (Some(reported), _) => with_advice(reported, options, target),

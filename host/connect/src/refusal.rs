@@ -81,17 +81,16 @@ impl Problem {
         match self {
             Self::Url { password } => {
                 Message::new("is not a valid PostgreSQL URL").advise(format!(
-                    "write it as postgres://user@host:port/database, and encode / ? # @ and \
-                     other special characters in a password or a name as %XX, or set {password} \
-                     instead"
+                    "write it as postgres://user@host:port/database, and encode / ? # @ and other \
+                     special characters in a password or a name as %XX, or set {password} instead"
                 ))
             }
             Self::Unsupported { name, advice } => {
                 Message::new(format!("the libpq option {name} is not supported")).advise(advice)
             }
             Self::AnyHost(value) => Message::new(format!(
-                "sslmode={value} needs sslrootcert to name a PEM file: the system's \
-                     authorities sign certificates for any host"
+                "sslmode={value} needs sslrootcert to name a PEM file: the system's authorities \
+                 sign certificates for any host"
             ))
             .advise("use sslmode=verify-full to check the host too"),
             Self::ClientCertificate(value) => {

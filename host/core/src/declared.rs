@@ -45,7 +45,7 @@ pub struct DeclaredView {
 
 /// A sink's column declaration: the parsed value of [`KEYWORD`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Declaration {
+pub struct DeclaredColumns {
     pub views: Vec<DeclaredView>,
 }
 
@@ -92,7 +92,7 @@ impl DeclaredView {
     }
 }
 
-impl Declaration {
+impl DeclaredColumns {
     /// Returns the declared columns for the view called `name`. A name of the form `<run>_<view>`
     /// also matches the entry for `<view>`, because the `test` and `dev` commands add such a prefix
     /// when they write to a real target.
@@ -168,8 +168,8 @@ impl Declaration {
         let names: Vec<_> = columns.map(|at| view.columns[at].name.as_str()).collect();
         (!names.is_empty()).then(|| {
             Message::new(format!(
-                "the sink declares {} not null, but the view allows NULL, and such a row \
-                         becomes a dead letter",
+                "the sink declares {} not null, but the view allows NULL, and such a row becomes \
+                 a dead letter",
                 mz_sink_message::names::quoted(names)
             ))
             .advise("filter those rows out in the view, or accept NULL in the sink")

@@ -20,8 +20,6 @@ mod settled;
 mod tests;
 mod verdicts;
 
-use serde_json::Value;
-
 use crate::batch::SinkError;
 use crate::ledger::{Entries, State, Version};
 use crate::types::{Guarantee, Op, Timestamp};
@@ -173,16 +171,13 @@ pub struct Rank {
 }
 
 impl DeliveryMode {
-    /// Returns the mode that a component declares with its guarantee and its configuration schema.
-    pub fn declared(guarantee: Guarantee, schema: &Value) -> Self {
+    /// Returns the mode of a sink with this guarantee that declares no keyword.
+    pub fn of(guarantee: Guarantee) -> Self {
         match guarantee {
             Guarantee::Transactional => Self::Transactional,
-            Guarantee::Convergent if schema["mz:leased"] == true => Self::Leased {
-                shares_target: schema["mz:never-deletes"] == true,
-            },
             Guarantee::Convergent => Self::Convergent,
             Guarantee::AtLeastOnce => Self::Events {
-                tracks_progress: schema["mz:tracks-progress"] == true,
+                tracks_progress: false,
             },
         }
     }
@@ -210,16 +205,6 @@ impl DeliveryMode {
             Self::Leased { .. } => true,
             Self::Events { tracks_progress } => !tracks_progress,
             Self::Transactional | Self::Convergent => false,
-        }
-    }
-
-    /// Corrects a declared mode by the one in which the host holds the sink's checkpoint, if it does. An
-    /// embedder can lease a sink without declaring that.
-    pub fn hosted_as(self, hosted: Option<Self>) -> Self {
-        match hosted.filter(|hosted| hosted.is_leased()) {
-            Some(leased) if !self.is_leased() => leased,
-            None if self.is_leased() => Self::Convergent,
-            _ => self,
         }
     }
 

@@ -15,13 +15,14 @@ use serde::Deserialize;
 pub use crate::checkpoint::{digest::address, settings::StoredSettings};
 
 use crate::admission::Templates;
-use crate::catalog::singleton::{self, SINGLETON_KEY};
+use crate::catalog::singleton::SINGLETON_KEY;
 use crate::catalog::{CatalogError, Change, Object, Reconciled};
 use crate::checkpoint::target::OtherRows;
 use crate::checkpoint::{Checkpoint, ViewIdentity};
-use crate::declared::Declaration;
+use crate::declaration::{Declaration, TYPED_VALUES};
+use crate::declared::DeclaredColumns;
 use crate::session::SessionConfig;
-use crate::typed::{KEYWORD, SETTING, ValueForm, are_same_columns, lacks_element_types, widens};
+use crate::typed::{SETTING, ValueForm, are_same_columns, lacks_element_types, widens};
 use crate::types::{Guarantee, View};
 use crate::view_identity::is_query;
 
@@ -58,7 +59,7 @@ pub struct SchemaPolicy {
     /// The types that the sink stores identically whether it receives text or typed values.
     pub(crate) native_types: Vec<String>,
     /// The columns that the sink reads, if it declares them.
-    pub columns: Option<Arc<Declaration>>,
+    pub columns: Option<Arc<DeclaredColumns>>,
 }
 
 impl SchemaPolicy {
@@ -71,29 +72,24 @@ impl SchemaPolicy {
         }
     }
 
-    /// Reads what a sink declares in its configuration schema. `settings` is its `[sink]` table.
+    /// Builds the policy of a sink with this declaration. `settings` is its `[sink]` table.
     pub fn declared(
         on_change: OnSchemaChange,
-        config_schema: &str,
+        declaration: &Declaration,
         settings: &serde_json::Value,
     ) -> Self {
-        let schema: serde_json::Value = serde_json::from_str(config_schema).unwrap_or_default();
-        let embeddings = schema["mz:embeddings"].as_str();
         Self {
             on_change,
-            computes_embeddings: embeddings.is_some_and(|name| settings[name].get(0).is_some()),
-            declares_constant_key: schema[singleton::KEYWORD] == true,
-            sink_follows: schema["mz:schema-changes"] == true,
-            settings: StoredSettings::new(&schema, settings),
+            computes_embeddings: !declaration.embeddings_in(settings).is_empty(),
+            declares_constant_key: declaration.takes_constant_key,
+            sink_follows: declaration.follows_schema_changes,
+            settings: StoredSettings::new(declaration, settings),
             other_rows: None,
             templates: Templates::of(settings),
             value_form: ValueForm::Text,
-            native_types: Vec::deserialize(&schema["mz:native-types"]).unwrap_or_default(),
-            // An invalid `mz:columns` declaration can be ignored here, because a component with
-            // such a declaration fails to load.
-            columns: Declaration::parse(config_schema)
-                .unwrap_or_default()
-                .map(Arc::new),
+            native_types: declaration.native_types.clone(),
+            // A component with an invalid declaration of its columns fails to load.
+            columns: declaration.columns.clone().unwrap_or_default(),
         }
     }
 
@@ -123,7 +119,7 @@ impl SchemaPolicy {
             ),
             ValueForm::Unsupported => fill(
                 "{} has no effect until the component declares {}",
-                [setting(SETTING), text(KEYWORD)],
+                [setting(SETTING), text(TYPED_VALUES)],
             ),
         };
         let affected = object.columns.iter().filter(|(column, sql)| {

@@ -37,6 +37,7 @@
 //! - [`statements`]: the SQL that is sent to Materialize
 //! - [`catalog`]: resolves objects, and compares them with the checkpoint
 //! - `view_identity`: identifies an object and its history
+//! - `declaration`: the keywords of a sink's component
 //! - `declared`: the columns that a sink declares
 //! - [`server_error`]: an unclassified error from the server or the connection
 //! - [`classify`]: classifies server errors
@@ -97,6 +98,8 @@ pub mod chunk;
 pub mod classify;
 pub mod cut;
 pub mod dead_letter;
+#[doc(hidden)]
+pub mod declaration;
 #[doc(hidden)]
 pub mod declared;
 pub mod decode;

@@ -242,8 +242,11 @@ mod tests {
     };
 
     fn policy(other_rows: Option<OtherRows>, table: u32) -> SchemaPolicy {
-        let mut policy =
-            SchemaPolicy::declared(Default::default(), "{}", &json!({ "table": table }));
+        let mut policy = SchemaPolicy::declared(
+            Default::default(),
+            &crate::declaration::Declaration::parse("{}"),
+            &json!({ "table": table }),
+        );
         policy.settings.bind_to_target(Default::default());
         policy.other_rows = other_rows;
         policy

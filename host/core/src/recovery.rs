@@ -1,9 +1,9 @@
 //! Decides whether a view resumes, resyncs, takes a snapshot, skips ahead or stops.
 //!
 //! ```text
-//!   Settings, Keywords ──resolve──> SinkSpec ──┐
-//!                                              ├──decide──> Recovery
-//!   checkpoint, catalog, ledger ───────────────┘
+//!   settings, Declaration ──runtime──> SinkSpec ──┐
+//!                                                 ├──decide──> Recovery
+//!   checkpoint, catalog, ledger ──────────────────┘
 //! ```
 //!
 //! The session decides twice. When it detects a gap, it schedules its preferred recovery. After
@@ -19,5 +19,4 @@ mod tests;
 
 pub use decision::{Cause, LedgerState, Recovery, Timing, decide};
 pub use forecast::Forecast;
-pub(crate) use spec::Strategy;
-pub use spec::{Holds, Keyword, Resync, Runner, Settings, SinkSpec};
+pub use spec::{DEFAULT_HOLD_LIMIT, Runner, SinkSpec};

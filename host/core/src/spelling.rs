@@ -47,8 +47,8 @@ const MONS_RELEASE: u32 = 26_036;
 /// The [`release`] that changed how BC dates and fractions of seconds are printed.
 const DATES_RELEASE: u32 = 26_038;
 
-/// The highest number that [`release`] returns; later releases are capped to it. The cap exists
-/// because older versions of the host take a new snapshot if a checkpoint records any other number.
+/// The highest number that [`release`] returns. No later release is known to print a value
+/// differently, so they all share this number, and an upgrade among them changes no checkpoint.
 const MAX_RELEASE: u32 = 26_040;
 
 /// Converts a Materialize version such as `v26.23.1 (abc)` to a comparable number such as 26023.

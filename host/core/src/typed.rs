@@ -19,9 +19,6 @@ use crate::types::{Column, ColumnType};
 /// The setting that turns typed values on. Checkpoints record the form under this name.
 pub const SETTING: &str = "source.typed_values";
 
-/// The schema keyword with which a component declares that it supports typed values.
-pub const KEYWORD: &str = "mz:typed-values";
-
 /// The form in which a sink gets its values.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -40,7 +37,7 @@ pub enum ValueForm {
 
 impl ValueForm {
     /// Chooses the form from the value of [`SETTING`] and whether the component declares
-    /// [`KEYWORD`].
+    /// `mz:typed-values`.
     pub fn resolve(setting: Option<bool>, is_declared: bool) -> Self {
         match (setting, is_declared) {
             (Some(true), true) => Self::Typed,

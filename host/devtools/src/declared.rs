@@ -36,7 +36,7 @@ pub(crate) fn tables(
         if !is_used {
             let problem = Message::new("the sink declares no such column")
                 .advise("correct the name, or declare the column");
-            return Err(wrong(problem.into()).into());
+            return Err(wrong(problem).into());
         }
     }
     Ok(tables)

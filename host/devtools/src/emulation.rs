@@ -71,8 +71,8 @@ impl Emulation {
             && let Some(grant) = grants.find(|grant| !is_emulated(&grant.url))
         {
             let message = Message::new(format!(
-                "does not cover {}, which the sink may reach, so the test would write to \
-                         the real server",
+                "does not cover {}, which the sink may reach, so the test would write to the real \
+                 server",
                 without_tokens(&grant.url)
             ))
             .advise("add it, for example with \"receiver\", which accepts every request");

@@ -7,11 +7,13 @@ use std::time::Duration;
 use mz_sink_config::{ComponentPlace, Config, Emulator, PostgresConnection};
 use mz_sink_core::delivery::DeliveryMode;
 use mz_sink_core::evolution::SchemaPolicy;
+use mz_sink_core::recovery::SinkSpec;
 use mz_sink_core::types::View;
-use mz_sink_kit::{DeclaredTable, Facts, Features, Target};
+use mz_sink_kit::{DeclaredTable, Facts, Target};
 use mz_sink_runtime::deployment::load_component;
 use mz_sink_runtime::previous_rows::{envelope, pairs_rows};
-use mz_sink_runtime::{Failure, Sandboxed, capabilities, checkpoints, load};
+use mz_sink_runtime::spec;
+use mz_sink_runtime::{Failure, Sandboxed, capabilities, load};
 use mz_sink_sandbox::interpose::Interposer;
 use mz_sink_sandbox::{Capabilities, Limits, PluginOptions, PluginSink, SinkComponent};
 
@@ -41,7 +43,6 @@ pub struct SinkUnderTest {
     name: String,
     facts: Facts,
     mode: DeliveryMode,
-    features: Features,
     can_retire: bool,
     schema_policy: SchemaPolicy,
     config_schema: String,
@@ -73,27 +74,27 @@ impl SinkUnderTest {
         let config = emulation.config()?;
         let engine = load::development_engine(&config)?;
         let (component, inspection) = load_component(place, &config, Some(&engine)).await?;
-        let schema_policy = mz_sink_runtime::deployment::schema_policy(&config, &inspection);
+        let SinkSpec {
+            mode,
+            schema: schema_policy,
+            ..
+        } = spec::resolve(&config, &inspection);
         let seeds = config.test.seed.is_some();
         if seeds && !schema_policy.shares_target() {
             let message = "needs a leased sink with `target.other_rows = \"keep\"`";
             return Err(config.wrong("test.seed", message).into());
         }
-        let mode = checkpoints::declared_mode(&inspection);
-        let schema = serde_json::from_str::<serde_json::Value>(&inspection.config_schema);
         Ok(Self {
-            features: Features {
-                never_deletes: mode.shares_target(),
-                removes_target: schema.is_ok_and(|schema| schema["mz:removes-target"] == true),
-                seeds,
-                pairs_rows: pairs_rows(&config, &inspection),
-            },
             tables: declared::tables(&config, &inspection)?,
             name: format!("{} {}", inspection.name, inspection.version),
             mode,
             can_retire: component.has_retirement(),
             schema_policy,
             facts: Facts {
+                never_deletes: spec::never_deletes(&inspection),
+                removes_target: inspection.declaration.removes_target,
+                seeds,
+                pairs_rows: pairs_rows(&config, &inspection),
                 guarantee: inspection.guarantee,
                 envelope: envelope(&config, &inspection),
                 netted: inspection.netted,
@@ -143,10 +144,6 @@ impl Target for SinkUnderTest {
 
     fn is_leased(&self) -> bool {
         self.mode.is_leased()
-    }
-
-    fn features(&self) -> Features {
-        self.features
     }
 
     async fn seed(
@@ -224,7 +221,7 @@ impl Target for SinkUnderTest {
                 config_json: load::sink_settings(config, &self.config_schema),
             },
         );
-        sink.set_pairs_rows(self.features.pairs_rows);
+        sink.set_pairs_rows(self.facts.pairs_rows);
         let is_typed = self.schema_policy.value_form().is_typed();
         sink.set_typed_values(is_typed);
         if let Some(declaration) = &self.schema_policy.columns {

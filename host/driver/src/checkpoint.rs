@@ -15,7 +15,6 @@ use std::time::Duration;
 
 use mz_sink_core::batch::{BatchRows, SinkError};
 use mz_sink_core::checkpoint::Checkpoint;
-use mz_sink_core::delivery::DeliveryMode;
 use mz_sink_core::other_rows::Occupancy;
 use mz_sink_core::renewal::epoch_of;
 use mz_sink_core::types::{Frontier, View};
@@ -73,11 +72,10 @@ impl<C> Keeper<C> {
 impl<S, C> Checkpointed<S, C> {
     /// Wraps `sink`. `keeper` says whether the sink or the host stores the checkpoint.
     pub fn new(sink: S, keeper: Keeper<C>) -> Self {
-        let tracks_progress = false;
         Self {
             sink,
             keeper,
-            claim: Claim::new(LeaseTerms::EVENTS, DeliveryMode::Events { tracks_progress }),
+            claim: Claim::new(LeaseTerms::EVENTS, false),
             state: None,
         }
     }
@@ -86,9 +84,8 @@ impl<S, C> Checkpointed<S, C> {
     /// The sink is called only for batches with rows or snapshots, and only while this worker holds
     /// the lease.
     pub fn leased(sink: S, store: C, terms: LeaseTerms) -> Self {
-        let shares_target = false;
         Self {
-            claim: Claim::new(terms, DeliveryMode::Leased { shares_target }),
+            claim: Claim::new(terms, true),
             ..Self::new(sink, Keeper::Host(store))
         }
     }
@@ -172,7 +169,7 @@ impl<S: Sink, C: CheckpointStore> Sink for Checkpointed<S, C> {
         let expected = expected.as_deref();
         if rows.piece().is_some() {
             return claim.deliver(sink, store, rows, expected, &next).await;
-        } else if claim.mode.is_leased() {
+        } else if claim.is_leased {
             claim
                 .deliver_once(sink, store, rows, expected, &next)
                 .await?;
@@ -213,7 +210,7 @@ impl<S: Sink, C: CheckpointStore> Sink for Checkpointed<S, C> {
 
     fn hooks(&self) -> Hooks {
         Hooks {
-            hosted_mode: self.uses_store().then_some(self.claim.mode),
+            uses_store: self.uses_store(),
             state: self.state.clone(),
             ..self.sink.hooks()
         }
@@ -263,7 +260,7 @@ impl<S: Retire, C: CheckpointStore> Retire for Checkpointed<S, C> {
         let Some(store) = self.keeper.store() else {
             return self.sink.retire(expected, keep_data).await;
         };
-        if self.claim.mode.is_leased() {
+        if self.claim.is_leased {
             self.claim.wait().await;
             let removal = boxed(|| self.sink.retire(expected, keep_data));
             self.claim.run(removal, store).await?;

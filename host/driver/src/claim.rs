@@ -19,7 +19,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mz_sink_core::batch::{BatchInfo, SinkError};
-use mz_sink_core::delivery::{DeliveryMode, Traffic};
+use mz_sink_core::delivery::Traffic;
 use mz_sink_core::renewal::StoredText;
 use tokio::time::Instant;
 
@@ -38,9 +38,8 @@ pub(crate) const MAX_RENEWAL_INTERVAL: Duration = Duration::from_secs(20);
 
 pub(crate) struct Claim {
     pub(crate) terms: LeaseTerms,
-    /// A leased sink's requests have no key by which a target could ignore a late one, so it also waits
-    /// after a failed write, and is stopped instead of paused when its lease expires.
-    pub(crate) mode: DeliveryMode,
+    /// Whether the lease fences a keyed sink. Otherwise it only keeps an event sink's workers apart.
+    pub(crate) is_leased: bool,
     pub(crate) hooks: Hooks,
     /// The epoch for which this process has recorded itself as the holder, and its lock.
     holder: Option<(u64, Option<HolderLock>)>,
@@ -75,10 +74,10 @@ pub(crate) struct Claim {
 }
 
 impl Claim {
-    pub(crate) fn new(terms: LeaseTerms, mode: DeliveryMode) -> Self {
+    pub(crate) fn new(terms: LeaseTerms, is_leased: bool) -> Self {
         Self {
             terms,
-            mode,
+            is_leased,
             hooks: Hooks::default(),
             holder: None,
             renewal_interval: Duration::from_secs(10),

@@ -83,7 +83,7 @@ impl<S: Sink> Delivery<'_, S> {
 
     /// The progress within a batch is safe to keep only if the host stores the checkpoint.
     fn keeps_progress(&self) -> bool {
-        self.sink.hooks().hosted_mode.is_some()
+        self.sink.hooks().uses_store
     }
 
     async fn send(&mut self) -> Result<(), Error> {

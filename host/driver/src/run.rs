@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use mz_sink_core::hold::ResumePoint;
-use mz_sink_core::recovery::{Keyword, SinkSpec};
+use mz_sink_core::recovery::SinkSpec;
 use mz_sink_core::session::{
     Command, Event, Notice, Outcome, Session, SessionConfig, SessionError, SourceCommand,
     SourceEvent, StreamedRows,
@@ -141,18 +141,18 @@ impl<B: RowBlock> Run<B> {
         let prefetched = std::mem::take(&mut services.prefetched);
         let ledger = services.ledger.take();
         let ledger = if spec.may_keep_ledger() { ledger } else { None };
-        let policy = &spec.settings().schema;
+        let policy = &spec.schema;
         let hooks = sink.hooks();
         let claimed = hooks.state.map(|state| state.views());
-        let mode = spec.mode().hosted_as(hooks.hosted_mode);
-        let ledger = ledger.map(|ledger| Ledger::new(ledger, &config, &spec, mode, seed));
+        let mode = spec.mode;
+        let ledger = ledger.map(|ledger| Ledger::new(ledger, &config, &spec, seed));
         let (requests, row_requests) = mpsc::unbounded_channel();
         let prepare = Prepare {
             requests,
             spill: Spill::new(options.spill),
             settled: Arc::default(),
             memory: config.memory_bytes,
-            pairs_rows: spec.declares(Keyword::PreviousRows),
+            pairs_rows: spec.pairs_rows,
             envelope: config.envelope,
             mode,
             meter: hooks.meter,
@@ -171,7 +171,7 @@ impl<B: RowBlock> Run<B> {
             .into_iter()
             .map(|connection| source::spawn(connection, sink_id()));
         let (reply_to, replies) = mpsc::unbounded_channel();
-        let budget = spec.settings().memory_budget.unwrap_or_default();
+        let budget = spec.memory_budget.unwrap_or_default();
         let share = services.budget.clone();
         let run = Self {
             sources: sources.collect(),
@@ -192,7 +192,7 @@ impl<B: RowBlock> Run<B> {
             reservations: Reservations::new(share, budget, progress.clone(), sink_id()),
             replies,
             reply_to,
-            hold_limit: spec.hold_limit().unwrap_or_default(),
+            hold_limit: spec.hold_limit.unwrap_or_default(),
             reporter: Reporter::begin(progress, options.tell, &spec, sink_id()),
             start: Instant::now(),
             shutdown: options.shutdown,

@@ -4,7 +4,7 @@ use std::future::Future;
 use std::sync::Arc;
 
 use mz_sink_core::batch::{BatchRows, SinkError};
-use mz_sink_core::delivery::{DeliveryMode, Traffic};
+use mz_sink_core::delivery::Traffic;
 use mz_sink_core::other_rows::Occupancy;
 use mz_sink_core::types::{Frontier, View};
 
@@ -14,11 +14,11 @@ use crate::state::SinkState;
 /// Reads the current [`Traffic`] of a sink.
 pub type Meter = Arc<dyn Fn() -> Traffic + Send + Sync>;
 
-/// A sink's checkpoint mode, request counters, request gate and stored state.
+/// A sink's checkpoint store, request counters, request gate and stored state.
 #[derive(Clone, Default)]
 pub struct Hooks {
-    /// The mode in which the host stores the sink's checkpoint, unless the sink does that itself.
-    pub hosted_mode: Option<DeliveryMode>,
+    /// Whether the host stores the sink's checkpoint. With an optional store, only a run shows that.
+    pub uses_store: bool,
     /// Reads the sink's request counters.
     pub meter: Option<Meter>,
     /// Sets the deadline after which the sink may send no more requests.

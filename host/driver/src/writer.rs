@@ -107,7 +107,7 @@ impl<'a, S: Sink> Writer<'a, S> {
     pub(crate) fn new(sink: &'a mut S, mut ledger: Option<Ledger>) -> Self {
         let unused_ledger = ledger.take_if(|ledger| ledger.is_for_shared_tables);
         let state = sink.hooks().state;
-        let policy = state.as_ref().map(|state| &state.spec().settings().schema);
+        let policy = state.as_ref().map(|state| &state.spec().schema);
         Self {
             policy: policy.cloned().unwrap_or_default(),
             state,
@@ -148,19 +148,17 @@ impl<'a, S: Sink> Writer<'a, S> {
         let ledger = state.and_then(|state| {
             let spec = state.spec();
             let options = state.ledger()?;
-            let mode = spec.mode().hosted_as(hooks.hosted_mode);
-            Some(Ledger::new(options, config, spec, mode, seed))
+            Some(Ledger::new(options, config, spec, seed))
         });
         Self::new(sink, ledger).with_intent(Intent::Repair)
     }
 
     /// Returns the mode in which a command writes. A sink without state has only its `guarantee`.
     pub(crate) fn mode(&self, guarantee: Guarantee) -> DeliveryMode {
-        let declared = match &self.state {
-            Some(state) => state.spec().mode(),
-            None => DeliveryMode::declared(guarantee, &serde_json::Value::Null),
-        };
-        declared.hosted_as(self.sink.hooks().hosted_mode)
+        match &self.state {
+            Some(state) => state.spec().mode,
+            None => DeliveryMode::of(guarantee),
+        }
     }
 
     pub(crate) fn meter(&self) -> Option<Meter> {
@@ -184,7 +182,7 @@ impl<'a, S: Sink> Writer<'a, S> {
     }
 
     pub(crate) fn has_checkpoint_store(&self) -> bool {
-        self.sink.hooks().hosted_mode.is_some()
+        self.sink.hooks().uses_store
     }
 
     pub(crate) fn recorded_views(&self) -> Vec<View> {

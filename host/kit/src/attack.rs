@@ -17,7 +17,7 @@ use mz_sink_message::Message;
 use crate::declared;
 use crate::error::Unusable;
 use crate::fault::{Fault, Point};
-use crate::finding::{ENDED_THERE, Finding, Leftover, Test};
+use crate::finding::{Finding, Leftover, Test};
 use crate::problem::Problem;
 use crate::random;
 use crate::rules::IN_TIME;
@@ -107,6 +107,7 @@ impl<T: Target> Arena<T> {
         {
             played.problem = None;
             played.caveats.push(LACKS_CLEAR);
+            played.was_stopped = true;
         }
         let sends_events = self.target.facts().guarantee == Guarantee::AtLeastOnce;
         if sends_events
@@ -116,6 +117,7 @@ impl<T: Target> Arena<T> {
         {
             played.problem = None;
             played.caveats.push(REPEATS_BATCH);
+            played.was_stopped = true;
         }
         let refusal = if scenario.may_reject && points.is_empty() {
             played.refusal()
@@ -136,13 +138,14 @@ impl<T: Target> Arena<T> {
             ),
         };
         let note = format!(
-            "{}: the sink {what}: {}; that run {ENDED_THERE}",
+            "{}: the sink {what}: {}; that run ended there",
             scenario.name, failure.message
         );
         if self.play_once(&rest, &[]).await.problem.is_none() {
             played.problem = None;
             played.calls = 0;
             played.notes = vec![note];
+            played.was_stopped = true;
         }
         played
     }
@@ -319,11 +322,11 @@ impl<T: Target> Arena<T> {
         if scenario.quota.is_some() && !resumes {
             return Some("leased sinks and sinks that send events");
         }
-        if scenario.changes_schema() && self.target.features().seeds {
+        if scenario.changes_schema() && self.target.facts().seeds {
             return Some("configurations without `test.seed`");
         }
         // The host removes the row of a duplicated key until the key is unique again.
-        if scenario.name == "key-violation" && self.target.features().never_deletes {
+        if scenario.name == "key-violation" && self.target.facts().never_deletes {
             return Some("sinks that delete");
         }
         let other_rows = self.target.schema_policy().other_rows;
@@ -437,6 +440,7 @@ impl<T: Target> Arena<T> {
             },
             runs: 1,
             took,
+            was_stopped: played.was_stopped,
             notes,
             finding,
         };
@@ -467,6 +471,7 @@ impl<T: Target> Arena<T> {
         });
         let mut played = futures::stream::iter(runs).buffered(jobs.max(1));
         let mut count = 0;
+        let mut was_stopped = false;
         let mut found = None;
         let mut notes = BTreeSet::<&str>::new();
         while let Some(run) = played.next().await {
@@ -475,6 +480,7 @@ impl<T: Target> Arena<T> {
             }
             count += 1;
             notes.extend(&run.2.caveats);
+            was_stopped |= run.2.was_stopped;
             if run.2.problem.is_some() {
                 has_problem.store(true, Relaxed);
                 found = Some(run);
@@ -490,6 +496,7 @@ impl<T: Target> Arena<T> {
             id: name,
             about,
             runs: count,
+            was_stopped,
             took: started.elapsed(),
             notes: notes.into_iter().map(Into::into).collect(),
             finding,

@@ -53,17 +53,16 @@ pub struct Test {
     pub notes: Vec<String>,
     /// What is wrong, if something is.
     pub finding: Option<Finding>,
+    /// Whether the sink has stopped a run for an acceptable reason, which a note gives.
+    #[serde(skip)]
+    pub was_stopped: bool,
 }
-
-/// The suffix of the note for a run that the sink has stopped for an acceptable reason. [`Test`] is
-/// released, and cannot gain a field for that.
-pub(crate) const ENDED_THERE: &str = "ended there";
 
 impl Test {
     /// Whether a run has ended without a finding before its scenario did.
     #[must_use]
     pub fn has_ended_early(&self) -> bool {
-        self.finding.is_none() && self.notes.iter().any(|note| note.ends_with(ENDED_THERE))
+        self.finding.is_none() && self.was_stopped
     }
 }
 

@@ -82,6 +82,7 @@ mod tests {
             took: Duration::from_millis(1500),
             notes: Vec::new(),
             finding,
+            was_stopped: false,
         };
         let finding = Finding {
             id: "a@1".into(),

@@ -51,4 +51,4 @@ pub use rules::{RULES, Rule};
 pub use scenario::{Scenario, ScenarioError};
 pub use select::Selection;
 pub use stream::{ResultColumn, StreamColumn, StreamHeader};
-pub use target::{Facts, Features, Target};
+pub use target::{Facts, Target};

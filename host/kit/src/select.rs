@@ -119,8 +119,8 @@ pub(crate) fn check(
                 let names: Vec<_> = names.collect();
                 return Err(Unusable::Selection(
                     format!(
-                        "there is no scenario {name:?}; the scenarios are {}, and {all} or {all}-N \
-                     for any number N",
+                        "there is no scenario {name:?}; the scenarios are {}, and {all} or \
+                         {all}-N for any number N",
                         names.join(", "),
                         all = random::ALL
                     )

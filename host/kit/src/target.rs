@@ -22,11 +22,6 @@ pub struct Facts {
     pub has_maintenance: bool,
     /// The digest of its file.
     pub digest: String,
-}
-
-/// Further properties of the sink under test. [`Facts`] is released, and cannot gain a field.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Features {
     /// Whether the sink leaves a record in the target when its row leaves the view.
     pub never_deletes: bool,
     /// Whether retiring a leased sink drops its tables, instead of only emptying them.
@@ -51,11 +46,6 @@ pub trait Target: Send + Sync + 'static {
     /// requests that arrive after the lease, because it does not promise to survive them.
     fn is_leased(&self) -> bool {
         false
-    }
-
-    /// The properties that [`Facts`] lacks.
-    fn features(&self) -> Features {
-        Features::default()
     }
 
     /// Creates the records of another writer. Each view comes with a JSON array of them.

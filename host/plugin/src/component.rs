@@ -4,6 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use mz_sink_core::declaration::Declaration;
 use mz_sink_core::types::{Envelope, Guarantee};
 use wasmtime::component::{Component, HasSelf, Linker};
 use wasmtime::{Store, Strategy, UpdateDeadline};
@@ -78,6 +79,8 @@ pub struct Inspection {
     pub netted: bool,
     /// JSON Schema of its configuration, as text; not checked here.
     pub config_schema: String,
+    /// The keywords of that schema.
+    pub declaration: Arc<Declaration>,
     /// Version of the contract that it is built for, such as `0.1.0`.
     pub wit_version: String,
     /// See [`SinkComponent::digest`].
@@ -260,6 +263,7 @@ impl SinkComponent {
             guarantee: convert::guarantee(described.guarantee),
             envelope: convert::envelope(described.envelope),
             netted: described.netted,
+            declaration: Arc::new(Declaration::parse(&described.config_schema)),
             config_schema: described.config_schema,
             wit_version: self.wit_version.clone(),
             digest: self.digest().to_owned(),

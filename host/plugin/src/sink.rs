@@ -9,7 +9,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use mz_sink_core::batch::{BatchRows, SinkError};
-use mz_sink_core::declared::Declaration;
+use mz_sink_core::declared::DeclaredColumns;
 use mz_sink_core::types::{Envelope, Frontier, View};
 use mz_sink_message::{Message, quoted_setting};
 use wasmtime_wasi::I32Exit;
@@ -70,7 +70,7 @@ pub struct PluginSink {
     page_sizes: HashMap<u32, PageSize>,
     pairs_rows: bool,
     typed_values: bool,
-    declaration: Option<(Arc<Declaration>, Envelope)>,
+    declaration: Option<(Arc<DeclaredColumns>, Envelope)>,
     recorder: Option<Arc<dyn FailureRecorder>>,
     /// Whether `diagnose` has to precede the next write that changes the target.
     is_diagnosis_due: bool,

@@ -102,8 +102,8 @@ impl Error {
                     .advise("choose another name, or empty it")
             }
             Self::NoProject { folder } => Message::new(format!(
-                "{} has no Cargo.toml, package.json, pyproject.toml, go.mod, \
-                     compile_flags.txt or build.sh",
+                "{} has no Cargo.toml, package.json, pyproject.toml, go.mod, compile_flags.txt or \
+                 build.sh",
                 folder.display()
             ))
             .advise("specify a sink's project directory, or create one with `mz-wasm-sink new`"),

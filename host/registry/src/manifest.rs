@@ -99,8 +99,8 @@ impl Manifest {
                     types.join(", ")
                 ))
                 .advise(format!(
-                    "push it as {COMPONENT}, with `wkg oci push` or \
-                     `oras push NAME:TAG sink.wasm:{COMPONENT}`"
+                    "push it as {COMPONENT}, with `wkg oci push` or `oras push NAME:TAG \
+                     sink.wasm:{COMPONENT}`"
                 ))))
             }
         }

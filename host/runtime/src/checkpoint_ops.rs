@@ -11,7 +11,7 @@ use mz_sink_core::types::{Envelope, Guarantee};
 use mz_sink_driver::{CommandFailure, SteerFailure, steer};
 use mz_sink_driver::{Source as _, look_up};
 
-use crate::deployment::{Deployment, schema_policy};
+use crate::deployment::Deployment;
 use crate::escape::one_line;
 use crate::failure::Failure;
 use crate::last_failure::now_ms;
@@ -28,7 +28,7 @@ pub async fn request_snapshot(
 ) -> Result<String, Failure> {
     const FIRST_AGAIN: &str = "nothing is committed in the target yet, so the sink takes its first \
                                snapshot again when it is started";
-    let policy = schema_policy(&deployment.config, &deployment.inspection);
+    let policy = deployment.spec().schema;
     let guarantee = deployment.inspection.guarantee;
     // If nothing is committed yet, a snapshot is already pending, so succeed without writing. This
     // case must not fail, because error messages recommend requesting a snapshot even if the first
@@ -77,7 +77,7 @@ pub async fn request_snapshot(
 /// # Errors
 /// Returns an error if there is no checkpoint or it cannot be written.
 pub async fn accept_environment(deployment: &Deployment) -> Result<String, Failure> {
-    let policy = schema_policy(&deployment.config, &deployment.inspection);
+    let policy = deployment.spec().schema;
     let guarantee = deployment.inspection.guarantee;
     let asked = update_with(deployment, true, |stored, configured| {
         let found = parse(deployment, stored)?;
@@ -94,7 +94,7 @@ pub async fn accept_environment(deployment: &Deployment) -> Result<String, Failu
 /// Returns an error if the component's guarantee has changed too, or the checkpoint cannot be
 /// written.
 pub async fn accept_component(deployment: &Deployment) -> Result<Checkpoint, Failure> {
-    let policy = schema_policy(&deployment.config, &deployment.inspection);
+    let policy = deployment.spec().schema;
     update(deployment, |stored, _| {
         admission::accept_rename(&parse(deployment, stored)?, &policy, operator())
     })
@@ -104,7 +104,7 @@ pub async fn accept_component(deployment: &Deployment) -> Result<Checkpoint, Fai
 /// Records in the checkpoint that the configured embeddings endpoints serve the same models that
 /// produced the stored vectors.
 pub async fn accept_endpoint(deployment: &Deployment) -> Result<Checkpoint, Failure> {
-    let policy = schema_policy(&deployment.config, &deployment.inspection);
+    let policy = deployment.spec().schema;
     update(deployment, |stored, _| {
         Ok(admission::accept_endpoints(
             parse(deployment, stored)?,
@@ -199,7 +199,7 @@ pub fn snapshot_effect(deployment: &Deployment) -> &'static str {
             "The target is shared: the sink writes every row again, and deletes only those of its own \
              rows that have left the view."
         }
-        _ if deployment.mode.is_leased() => {
+        _ if deployment.mode().is_leased() => {
             "If the sink has `clear`, this first deletes every row in the target, including the rows \
              of other writers. The target is incomplete until the snapshot finishes."
         }

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use mz_sink_checkpoints::{Checkpoints, FileCheckpoint, PostgresCheckpoint};
 use mz_sink_config::{CheckpointStore, Config};
-use mz_sink_core::delivery::DeliveryMode;
 use mz_sink_core::other_rows::{self, OtherRows};
 use mz_sink_core::types::{Envelope, Guarantee};
 use mz_sink_driver::{Checkpointed, Keeper, LeaseTerms};
@@ -13,27 +12,13 @@ use mz_sink_sandbox::Inspection;
 
 use crate::deployment::connect_options;
 use crate::failure::Failure;
-use crate::{config_schema, load, previous_rows};
-
-/// Returns the delivery mode that a component declares. A deployment has it
-/// already.
-pub fn declared_mode(inspection: &Inspection) -> DeliveryMode {
-    DeliveryMode::declared(inspection.guarantee, &config_schema::of(inspection))
-}
-
-/// Returns whether a sink relies on the host's lease, because its target has no compare-and-set.
-pub fn is_leased(inspection: &Inspection) -> bool {
-    declared_mode(inspection).is_leased()
-}
+use crate::spec::{is_leased, never_deletes};
+use crate::{load, previous_rows};
 
 /// Rejects a `target.other_rows` setting that this sink cannot honour.
-pub(crate) fn check_other_rows(
-    config: &Config,
-    inspection: &Inspection,
-    mode: DeliveryMode,
-) -> Result<(), Failure> {
-    let problem = match config.source_settings().schema.other_rows {
-        Some(_) if !mode.is_leased() => {
+pub(crate) fn check_other_rows(config: &Config, inspection: &Inspection) -> Result<(), Failure> {
+    let problem = match config.other_rows() {
+        Some(_) if !is_leased(inspection) => {
             Message::new("applies only to leased sinks, and this sink is not leased")
                 .advise("remove it")
         }
@@ -43,7 +28,7 @@ pub(crate) fn check_other_rows(
             Message::new("\"keep\" needs a key to recognise the sink's rows")
                 .advise("use the upsert envelope")
         }
-        Some(OtherRows::Refuse | OtherRows::Replace) if mode.shares_target() => {
+        Some(OtherRows::Refuse | OtherRows::Replace) if never_deletes(inspection) => {
             Message::new("must be \"keep\", because this sink never deletes").advise("remove it")
         }
         _ => return Ok(()),
@@ -83,12 +68,12 @@ pub fn attach<S>(
         (Some(_), _) if !is_offered => {
             return Err(wrong(
                 Message::new(
-                    "is for sinks that store no checkpoint, but this one stores its own in \
-                         the target",
+                    "is for sinks that store no checkpoint, but this one stores its own in the \
+                     target",
                 )
                 .advise(
                     "remove it (a keyed sink without one has \"mz:leased\": true in its \
-                         configuration schema)",
+                     configuration schema)",
                 ),
             ));
         }

@@ -41,8 +41,14 @@ pub(crate) use writer::WorkerDeadLetters;
 
 /// The error message for `dead_letter.path` if a sink has no store for dead letters.
 pub(crate) fn no_store() -> Message {
-    Message::new("is not set, and the default file cannot be written, so a row that is not delivered stops the sink")
- .advise_with("set {} to a writable file, or set {}", [setting("dead_letter.path"), setting("dead_letter.store")])
+    Message::new(
+        "is not set, and the default file cannot be written, so a row that is not delivered stops \
+         the sink",
+    )
+    .advise_with(
+        "set {} to a writable file, or set {}",
+        [setting("dead_letter.path"), setting("dead_letter.store")],
+    )
 }
 
 /// Returns the path of the sink's dead-letter file, or an error if it has none.
@@ -141,12 +147,16 @@ pub async fn replay_into(
     chosen: Vec<Entry>,
     is_dry_run: bool,
 ) -> Result<(String, bool), Failure> {
-    let schema = crate::config_schema::of(&deployment.inspection);
-    let is_set = |name: &str| !deployment.config.sink[name].is_null();
+    let declaration = &deployment.inspection.declaration;
+    let settings = &deployment.config.sink;
+    let is_set = |name: &str| !settings[name].is_null();
     let options = ReplayOptions {
-        keeps_deleted_rows: schema["mz:keeps-deleted-rows"].as_str().is_some_and(is_set),
-        stores_state: deployment.declares("mz:stores-state"),
-        replays_snapshots: deployment.declares("mz:replays-snapshots"),
+        keeps_deleted_rows: declaration
+            .keeps_deleted_rows
+            .as_deref()
+            .is_some_and(is_set),
+        stores_state: declaration.stores_state.holds(settings),
+        replays_snapshots: declaration.replays_snapshots.holds(settings),
         pairs_rows: deployment.pairs_rows(),
         is_rehearsal: is_dry_run,
         ..ReplayOptions::default()

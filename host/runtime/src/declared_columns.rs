@@ -1,18 +1,19 @@
 //! Checks a configuration against the columns that its sink declares.
 
+use std::sync::Arc;
+
 use mz_sink_config::{Config, SourceView};
-use mz_sink_core::declared::Declaration;
+use mz_sink_core::declared::DeclaredColumns;
 use mz_sink_core::typed;
 use mz_sink_message::Message;
 use mz_sink_sandbox::Inspection;
 
 use crate::failure::Failure;
-use crate::previous_rows::declares;
 
 /// Returns the columns that a component declares, or an error if its declaration is invalid.
-pub fn of(inspection: &Inspection) -> Result<Option<Declaration>, Failure> {
-    Declaration::parse(&inspection.config_schema)
-        .map_err(|problem| Failure::usage("component", problem))
+pub fn of(inspection: &Inspection) -> Result<Option<Arc<DeclaredColumns>>, Failure> {
+    let columns = inspection.declaration.columns.clone();
+    columns.map_err(|problem| Failure::usage("component", problem))
 }
 
 /// Returns the name under which the sink sees a view.
@@ -24,7 +25,9 @@ pub(crate) fn check(config: &Config, inspection: &Inspection) -> Result<(), Fail
     let Some(declaration) = of(inspection)? else {
         return Ok(());
     };
-    if config.typed_values() == Some(false) && declares(config, inspection, typed::KEYWORD) {
+    if config.typed_values() == Some(false)
+        && inspection.declaration.typed_values.holds(&config.sink)
+    {
         let message = Message::new("a sink that declares its columns needs typed values")
             .advise("remove this setting");
         return Err(config.wrong(typed::SETTING, message).into());

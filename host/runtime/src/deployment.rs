@@ -7,15 +7,12 @@ use std::time::Duration;
 use mz_sink_checkpoints::Checkpoints;
 use mz_sink_config::{ComponentPlace, Config, NewColumns};
 use mz_sink_connect::{ConnectOptions, Names};
-use mz_sink_core::admission;
 use mz_sink_core::catalog::{IdentityPolicy, ResolvedObject};
 use mz_sink_core::delivery::DeliveryMode;
-use mz_sink_core::evolution::SchemaPolicy;
 use mz_sink_core::other_rows::OtherRows;
-use mz_sink_core::recovery::{Keyword, SinkSpec};
+use mz_sink_core::recovery::SinkSpec;
 use mz_sink_core::retry::RetryPolicy;
 use mz_sink_core::session::{SessionConfig, ViewConfig};
-use mz_sink_core::typed::{self, ValueForm};
 use mz_sink_core::types::{Envelope, Guarantee};
 use mz_sink_driver::Checkpointed;
 use mz_sink_http::{HttpClient, RateLimiter, SinkQueue};
@@ -29,7 +26,7 @@ use crate::materialize::Materialize;
 use crate::sandbox::Sandboxed;
 use crate::state::State;
 use crate::verify::Suspicions;
-use crate::{checkpoints, config_schema, declared_columns, fetch, load, previous_rows};
+use crate::{checkpoints, declared_columns, fetch, load, previous_rows, spec};
 
 /// A sandboxed sink paired with the store of its checkpoint.
 pub type DeployedSink = Checkpointed<Sandboxed, Checkpoints>;
@@ -46,9 +43,6 @@ pub struct Deployment {
     pub config: Config,
     /// The component's metadata.
     pub inspection: Inspection,
-    /// The delivery mode that the component declares. An operator can also share a leased sink's
-    /// target: see [`Self::shares_target`].
-    pub(crate) mode: DeliveryMode,
     /// The quotas that sinks created from this deployment are charged to.
     pub accounting: Option<Accounting>,
     /// Catalog objects that are already resolved. Sources created from this deployment use them
@@ -87,23 +81,20 @@ impl Deployment {
         (component, inspection): LoadedComponent,
         mut config: Config,
     ) -> Result<Self, Failure> {
-        let is_unset = config.source_settings().schema.other_rows.is_none();
-        let mode = checkpoints::declared_mode(&inspection);
-        if is_unset && mode.shares_target() {
+        if config.other_rows().is_none() && spec::never_deletes(&inspection) {
             config.set_other_rows(OtherRows::Keep);
         }
         crate::state::keep_by_default(&mut config);
         previous_rows::check(&config, &inspection)?;
-        checkpoints::check_other_rows(&config, &inspection, mode)?;
+        checkpoints::check_other_rows(&config, &inspection)?;
         let connect = connect_options(&config)?;
         let http_queue = Arc::new(SinkQueue::new(
             &config.limits.http_rate.quota,
-            mode.waits_out_throttling(),
+            spec::mode(&config, &inspection).waits_out_throttling(),
         ));
         Ok(Self {
             config,
             inspection,
-            mode,
             accounting: None,
             known_objects: Vec::new(),
             suspicions: Arc::default(),
@@ -126,7 +117,12 @@ impl Deployment {
             let handler = self.suspicions.clone().handler(self.state()?.clone());
             sink.sink.0.findings().on_suspicion(handler);
         }
-        if self.declares("mz:diagnoses-runs") {
+        if self
+            .inspection
+            .declaration
+            .diagnoses_runs
+            .holds(&self.config.sink)
+        {
             sink.sink.0.diagnose_before_first_rows();
         }
         Ok(sink)
@@ -154,13 +150,18 @@ impl Deployment {
         sink.set_typed_values(self.has_typed_values());
         sink.capabilities_mut()
             .update(|http: &mut HttpClient| http.set_queue(self.http_queue.clone()));
-        if self.declares("mz:ignores-response-bodies") {
+        if self
+            .inspection
+            .declaration
+            .ignores_response_bodies
+            .holds(&config.sink)
+        {
             sink.capabilities_mut()
                 .update(HttpClient::make_bodies_optional);
         }
         if let Some(declaration) = declared_columns::of(&self.inspection)? {
             let envelope = previous_rows::envelope(config, &self.inspection);
-            sink.set_declaration(Arc::new(declaration), envelope);
+            sink.set_declaration(declaration, envelope);
         }
         if let Some((counts, processor, limiter)) = self.accounting.clone() {
             sink.join_others(counts, processor);
@@ -200,7 +201,7 @@ impl Deployment {
     pub fn source(&self) -> Materialize {
         let password_file = self.config.materialize.password_file.clone();
         let mut source = Materialize::new(self.connect.clone(), password_file);
-        source.allowed_objects = self.config.source_settings().allowed_objects;
+        source.allowed_objects = self.config.allowed_objects();
         source.known_objects.clone_from(&self.known_objects);
         source.memory_budget = Some(self.config.memory_budget());
         source
@@ -225,36 +226,22 @@ impl Deployment {
         }
     }
 
-    /// Builds the sink's [`SinkSpec`] from the configuration and the keywords in the component's
-    /// schema.
+    /// Returns the description of the sink.
     pub fn spec(&self) -> SinkSpec {
-        let mut settings = self.config.source_settings();
-        settings.schema = schema_policy(&self.config, &self.inspection);
-        let keywords = [
-            ("mz:key-violations", Keyword::KeyViolations),
-            (previous_rows::PREVIOUS_ROWS, Keyword::PreviousRows),
-            ("mz:never-deletes", Keyword::NeverDeletes),
-            ("mz:stores-state", Keyword::StoresState),
-            ("mz:tracks-progress", Keyword::TracksProgress),
-            ("mz:volatile", Keyword::Volatile),
-        ];
-        let declared = keywords.into_iter().filter(|(name, _)| self.declares(name));
-        let declared = declared.map(|(_, keyword)| keyword).collect();
-        SinkSpec::resolve(settings, self.inspection.guarantee, declared)
+        spec::resolve(&self.config, &self.inspection)
     }
 
-    /// Returns whether the component's configuration schema enables `keyword`, either with `true`
-    /// or with an object of settings that all match the configuration.
-    pub(crate) fn declares(&self, keyword: &str) -> bool {
-        previous_rows::declares(&self.config, &self.inspection, keyword)
+    pub(crate) fn mode(&self) -> DeliveryMode {
+        spec::mode(&self.config, &self.inspection)
     }
 
     /// Returns whether the sink computes embeddings, and can do so before a repair claims it.
     pub(crate) fn prepares_repairs(&self) -> bool {
-        let schema = config_schema::of(&self.inspection);
-        let setting = schema["mz:embeddings"].as_str();
-        self.declares("mz:prepares-repairs")
-            && setting.is_none_or(|name| self.config.sink[name].get(0).is_some())
+        let declaration = &self.inspection.declaration;
+        let settings = &self.config.sink;
+        let has_work =
+            declaration.embeddings.is_none() || !declaration.embeddings_in(settings).is_empty();
+        declaration.prepares_repairs.holds(settings) && has_work
     }
 
     /// Returns whether the sink receives each change together with its previous row.
@@ -264,7 +251,7 @@ impl Deployment {
 
     /// Returns the `target.other_rows` setting.
     pub fn other_rows(&self) -> Option<OtherRows> {
-        self.config.source_settings().schema.other_rows
+        self.config.other_rows()
     }
 
     /// Returns whether the target has rows of other writers, which must be kept.
@@ -275,7 +262,7 @@ impl Deployment {
     /// Returns whether an extra row in the target may belong to another writer. This is the case
     /// for a leased sink whose `target.other_rows` is unset or `refuse`.
     pub(crate) fn has_unknown_writers(&self) -> bool {
-        self.mode.is_leased() && matches!(self.other_rows(), None | Some(OtherRows::Refuse))
+        self.mode().is_leased() && matches!(self.other_rows(), None | Some(OtherRows::Refuse))
     }
 
     pub(crate) fn can_read_back(&self) -> bool {
@@ -283,7 +270,7 @@ impl Deployment {
     }
 
     pub(crate) fn has_typed_values(&self) -> bool {
-        value_form(&self.config, &self.inspection).is_typed()
+        spec::value_form(&self.config, &self.inspection).is_typed()
     }
 
     /// Builds the configuration of the protocol core.
@@ -317,7 +304,6 @@ impl Deployment {
                 refollow: config.source.refollow,
                 ignore_new_columns: config.source.on_new_columns == NewColumns::Ignore,
             },
-            on_history_loss: config.source_settings().on_history_loss,
             on_key_violation: config.source.on_key_violation,
             on_failure: config.retry.on_failure,
             commit_interval: config.commit.interval,
@@ -357,51 +343,6 @@ pub async fn load_component(
     config.check_sink(&inspection.config_schema)?;
     declared_columns::check(config, &inspection)?;
     Ok((component, inspection))
-}
-
-/// Builds the schema policy, which decides how the sink handles changes to its views and settings.
-pub fn schema_policy(config: &Config, inspection: &Inspection) -> SchemaPolicy {
-    let SchemaPolicy {
-        on_change,
-        other_rows,
-        ..
-    } = config.source_settings().schema;
-    let mut policy = SchemaPolicy::declared(on_change, &inspection.config_schema, &config.sink);
-    let mode = checkpoints::declared_mode(inspection);
-    admission::bind_component(
-        &mut policy,
-        &inspection.name,
-        inspection.guarantee,
-        mode.is_leased(),
-    );
-    if let DeliveryMode::Leased { shares_target } = mode {
-        policy.settings.bind_to_target(config.target_addresses());
-        let implied = shares_target.then_some(OtherRows::Keep);
-        policy.other_rows = implied.or(other_rows);
-        // A shared target is never cleared: a snapshot arrives as puts and deletes, which any sink
-        // can apply.
-        policy.sink_follows |= policy.shares_target();
-    }
-    // Record the previous-rows setting in the checkpoint, so that it cannot change between two
-    // deliveries of one change. A paired update and a plain insert of its new row have the same
-    // idempotency key.
-    if previous_rows::pairs_rows(config, inspection) {
-        policy
-            .settings
-            .bind_flag(&previous_rows::setting(inspection));
-    }
-    policy.set_value_form(value_form(config, inspection));
-    policy
-}
-
-fn value_form(config: &Config, inspection: &Inspection) -> ValueForm {
-    let is_declared = previous_rows::declares(config, inspection, typed::KEYWORD);
-    // Declared columns imply typed values, because the SDKs generate their row types for that form.
-    let is_implied = is_declared && matches!(declared_columns::of(inspection), Ok(Some(_)));
-    ValueForm::resolve(
-        config.typed_values().or(is_implied.then_some(true)),
-        is_declared,
-    )
 }
 
 /// Builds the connection options for Materialize.

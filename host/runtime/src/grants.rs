@@ -27,7 +27,7 @@ const PLACEHOLDER: &str = "c3RhbmQtaW4gZm9yIGEgc2VjcmV0IG9mIHNpbmtz";
 pub(crate) fn check(deployment: &Deployment, doubt: Level) -> Vec<Finding> {
     let config = &deployment.config;
     let inspection = &deployment.inspection;
-    let required = requirements::imports(&inspection.config_schema, &inspection.imports);
+    let required = requirements::imports(&inspection.declaration, &inspection.imports);
     let required = CAPABILITIES.check_grants(config, &required);
     let mut found = CAPABILITIES.check_grants(config, &inspection.imports);
     found.retain(|finding| match finding.level {

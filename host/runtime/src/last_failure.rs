@@ -67,7 +67,7 @@ pub fn read(config: &Config) -> Result<Option<LastFailure>, Failure> {
     let stored = read_file(&failure_file::path(config))?;
     Ok(stored.and_then(|mut failure| {
         let then = failure.granted_objects.take().unwrap_or_default();
-        let now = config.source_settings().allowed_objects;
+        let now = config.allowed_objects();
         now.is_none_or(|now| then.iter().all(|pattern| now.contains(pattern)))
             .then_some(failure)
     }))
@@ -150,10 +150,7 @@ pub(crate) struct FailureFile {
 
 impl FailureFile {
     pub(crate) fn new(config: &Config) -> Self {
-        Self::at(
-            failure_file::path(config),
-            config.source_settings().allowed_objects,
-        )
+        Self::at(failure_file::path(config), config.allowed_objects())
     }
 
     fn at(path: PathBuf, granted_objects: Option<Vec<String>>) -> Self {

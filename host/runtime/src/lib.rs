@@ -23,7 +23,6 @@ pub mod check;
 pub mod checkpoint_ops;
 pub mod checkpoints;
 mod compiler;
-mod config_schema;
 pub mod dead_letters;
 #[doc(hidden)]
 pub mod declared_columns;
@@ -59,6 +58,7 @@ pub mod private_file;
 pub mod route;
 mod sandbox;
 pub mod scaffold;
+pub mod spec;
 #[doc(hidden)]
 pub mod staleness;
 #[doc(hidden)]

@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 
 use mz_sink_core::catalog::Change;
 use mz_sink_core::ledger::Status;
-use mz_sink_core::recovery::{Cause, Recovery, SinkSpec};
+use mz_sink_core::recovery::{Recovery, SinkSpec};
 use mz_sink_core::release::Start;
-use mz_sink_core::session::{Notice, OnHistoryLoss, ReadPlan};
+use mz_sink_core::session::{Notice, ReadPlan};
 use mz_sink_driver::Progress;
 use mz_sink_message::{Message, command};
 
@@ -26,8 +26,7 @@ pub fn logger(
     spec: &SinkSpec,
     state: State,
 ) -> impl FnMut(&Notice) + Send + use<> {
-    let resyncs = spec.preferred(Cause::HistoryLost) == Recovery::Resync;
-    let shares_target = spec.settings().schema.shares_target();
+    let shares_target = spec.schema.shares_target();
     let mut retries = VecDeque::new();
     let mut suppressed = 0_u32;
     let log = move |notice: &Notice| match notice {
@@ -62,14 +61,12 @@ pub fn logger(
         Notice::KeyWatched { object, key } => {
             tracing::info!(%sink_id, %object, "the key ({}) is watched for duplicates; --set source.key_check=trust opts out", key.join(", "));
         }
-        Notice::HoldingHistory { object, policy } => {
-            let message = match policy {
-                OnHistoryLoss::Stall if resyncs => Message::new("only the difference is sent"),
-                OnHistoryLoss::Resnapshot => Message::new("the object is read again"),
-                OnHistoryLoss::SkipToNow => Message::new("the changes in between are skipped"),
-                OnHistoryLoss::Stall => {
-                    Message::with("the sink may need {}", [command("resnapshot")])
-                }
+        Notice::HoldingHistory { object, recovery } => {
+            let message = match recovery {
+                Recovery::Resume | Recovery::Resync => Message::new("only the difference is sent"),
+                Recovery::Snapshot => Message::new("the object is read again"),
+                Recovery::Skip => Message::new("the changes in between are skipped"),
+                Recovery::Stop => Message::with("the sink may need {}", [command("resnapshot")]),
             };
             let message = message.after("holding history while running; after a stop, ");
             tracing::info!(message = message.logged(), %sink_id, %object);
@@ -147,18 +144,16 @@ pub fn logger(
             );
         }
         Notice::ObjectChanged { object, change } => object_changed(&sink_id, object, change),
-        Notice::HistoryLost { object, policy } => {
-            let message = match policy {
-                OnHistoryLoss::Resnapshot => Message::with(
+        Notice::HistoryLost { object, recovery } => {
+            let message = if *recovery == Recovery::Skip {
+                Message::new("the changes in between never reach the target")
+            } else {
+                Message::with(
                     "taking a new snapshot of the object. To avoid this, start the next process \
                      before stopping the previous one, keep pauses well below source.hold_limit, \
                      or give the object enough RETAIN HISTORY ({} explains how on this server)",
                     [command("check")],
-                ),
-                OnHistoryLoss::SkipToNow => {
-                    Message::new("the changes in between never reach the target")
-                }
-                OnHistoryLoss::Stall => Message::new("stopping"),
+                )
             };
             let message = message.after("the history since the last commit is lost: ");
             tracing::warn!(message = message.logged(), %sink_id, %object);

@@ -2,41 +2,24 @@
 //! can provide that.
 
 use mz_sink_config::Config;
+use mz_sink_core::declaration::{Condition, PREVIOUS_ROWS};
 use mz_sink_core::types::{Envelope, Guarantee};
 use mz_sink_message::{Message, assign};
 use mz_sink_sandbox::Inspection;
-use serde_json::Value;
 
-use crate::config_schema;
 use crate::failure::Failure;
-
-/// The schema keyword with which a sink asks for previous rows.
-pub(crate) const PREVIOUS_ROWS: &str = "mz:previous-rows";
-
-/// Returns whether the component's schema enables `keyword` for this configuration. The keyword's
-/// value is either `true`, or an object that maps each relevant setting to its required value or to
-/// an array of accepted values.
-pub(crate) fn declares(config: &Config, inspection: &Inspection, keyword: &str) -> bool {
-    match &config_schema::of(inspection)[keyword] {
-        Value::Object(settings) => settings.iter().all(|(name, value)| {
-            let actual = &config.sink[name];
-            actual == value || value.as_array().is_some_and(|any| any.contains(actual))
-        }),
-        declared => *declared == true,
-    }
-}
 
 /// Returns whether the sink asks for previous rows in this configuration.
 pub fn pairs_rows(config: &Config, inspection: &Inspection) -> bool {
-    declares(config, inspection, PREVIOUS_ROWS)
+    inspection.declaration.previous_rows.holds(&config.sink)
 }
 
 /// Returns the name of the sink setting that enables previous rows.
 pub(crate) fn setting(inspection: &Inspection) -> String {
-    let schema = config_schema::of(inspection);
-    let name = schema[PREVIOUS_ROWS]
-        .as_object()
-        .and_then(|settings| settings.keys().min());
+    let name = match &inspection.declaration.previous_rows {
+        Condition::When(settings) => settings.keys().min(),
+        Condition::Never | Condition::Always => None,
+    };
     name.map_or(PREVIOUS_ROWS.into(), |name| {
         format!("sink.{}", name.escape_debug())
     })

@@ -42,7 +42,7 @@ pub struct Route {
 impl Route {
     /// Describes the route of `config`. `component` is the name that the component reports.
     pub fn of(config: &Config, component: &str) -> Self {
-        let objects = config.source_settings().objects;
+        let objects = config.source.objects();
         let servers = listed(servers(config));
         let collection = if component == POSTGRES {
             let tables = tables(config).into_iter();

@@ -40,7 +40,7 @@ use crate::dead_letters::keep_by_default;
 use crate::escape::one_line;
 use crate::failure::Failure;
 use crate::load;
-use declaration::Declaration;
+use declaration::TargetSetting;
 use source::View;
 
 pub use source::SourceObject;
@@ -89,7 +89,7 @@ pub struct Scaffold {
     pub preset: Preset,
     component: ComponentPlace,
     /// The declarations of a custom component, or `None` for a built-in sink.
-    declaration: Option<Declaration>,
+    declaration: Option<TargetSetting>,
     views: Vec<View>,
 }
 
@@ -174,7 +174,7 @@ impl Scaffold {
         } else {
             ("main", database_location(&preset.grant))
         };
-        let declaration = inspection.map(|inspection| Declaration::read(inspection, protocol));
+        let declaration = inspection.map(|inspection| TargetSetting::read(inspection, protocol));
         let declaration = declaration.transpose()?.unwrap_or_default();
         let setting = declaration.setting.clone();
         let settings = Table::from_iter(setting.map(|setting| (setting, value.into())));

@@ -145,7 +145,7 @@ fn compare_views<'a>(
 ) -> Pin<Box<dyn Future<Output = Result<Vec<Verified>, Failure>> + Send + 'a>> {
     Box::pin(async move {
         limits.keeps_duplicated_keys = keeps_duplicated_keys(deployment);
-        limits.is_leased = deployment.mode.is_leased();
+        limits.is_leased = deployment.mode().is_leased();
         limits.shares_target = deployment.shares_target();
         let config = &deployment.config;
         // Fail early if the dead letters are unreadable, because the `rejected` callback cannot return
@@ -204,9 +204,7 @@ fn compare_views<'a>(
 /// Returns whether the worker leaves one row in the target when a view has several rows with the
 /// same key.
 fn keeps_duplicated_keys(deployment: &Deployment) -> bool {
-    let settings = deployment.config.source_settings();
-    settings.keeps_duplicated_keys
-        && settings.key_check == KeyCheck::Watch
+    deployment.config.source.key_check() == KeyCheck::Watch
         && deployment.session().on_key_violation != OnKeyViolation::Stall
         && deployment.inspection.guarantee != Guarantee::AtLeastOnce
 }

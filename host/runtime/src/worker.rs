@@ -163,7 +163,7 @@ impl Worker {
 
     /// Returns the name of the sink's delivery guarantee, such as `transactional`.
     pub fn guarantee(&self) -> &'static str {
-        match self.deployment.mode {
+        match self.deployment.mode() {
             DeliveryMode::Transactional => "transactional",
             DeliveryMode::Leased { .. } => "leased",
             DeliveryMode::Convergent => "convergent",

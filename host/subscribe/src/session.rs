@@ -8,7 +8,7 @@ use mz_sink_core::budget::MemoryBudget;
 use mz_sink_core::catalog::{CatalogError, ObjectRef};
 use mz_sink_core::classify::ErrorClass;
 use mz_sink_core::evolution::SchemaPolicy;
-use mz_sink_core::recovery::{Holds, Keyword, Resync, Settings, SinkSpec};
+use mz_sink_core::recovery::{DEFAULT_HOLD_LIMIT, SinkSpec};
 use mz_sink_core::session::context::PriorRun;
 use mz_sink_core::session::{KeyCheck, Notice, OnViewError, Outcome, SessionConfig, SessionError};
 use mz_sink_core::typed::ValueForm;
@@ -103,23 +103,19 @@ fn log_retry(wait: Duration, error: &SessionError) {
 fn spec(request: &Request) -> SinkSpec {
     let mut schema = SchemaPolicy::following();
     schema.set_value_form(ValueForm::Typed);
-    let settings = Settings {
+    SinkSpec {
         objects: request.objects.clone(),
-        resync: Resync::Auto,
+        on_history_loss: None,
         on_view_error: OnViewError::Wait,
         schema,
-        holds: Holds::Auto,
+        hold_limit: Some(DEFAULT_HOLD_LIMIT),
         key_check: KeyCheck::Watch,
         keeps_duplicated_keys: true,
         stream_above: Some(request.config.memory_bytes as u64 / 2),
         memory_budget: Some(MemoryBudget::default()),
-        ..Settings::default()
-    };
-    SinkSpec::resolve(
-        settings,
-        request.config.guarantee,
-        vec![Keyword::RestartsSnapshots],
-    )
+        restarts_snapshots: true,
+        ..SinkSpec::of(&request.config)
+    }
 }
 
 async fn run_session(

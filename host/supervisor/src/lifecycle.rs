@@ -292,7 +292,7 @@ impl SinkSupervisor {
         let next = loop {
             tokio::select! {
                 ended = &mut work => {
-                    let ended = ended.unwrap_or_else(|e| Err(Failure::failed("panicked", e.to_string())));
+                    let ended = ended.unwrap_or_else(|error| Err(Failure::failed("panicked", error.to_string())));
                     let has_committed = has_committed();
                     if has_committed {
                         self.retries.reset_if_old(&RESTARTS, self.started.elapsed());

@@ -61,8 +61,7 @@ impl LocatedSink {
     pub fn component(&self) -> Result<ComponentPlace, Failure> {
         self.component.clone().ok_or_else(|| {
             let text = Message::new("is missing").advise(format!(
-                "set it to a .wasm file or a built-in sink ({}), or pass one as an \
-                         argument",
+                "set it to a .wasm file or a built-in sink ({}), or pass one as an argument",
                 Builtin::names()
             ));
             self.config.wrong("component.file", text).into()

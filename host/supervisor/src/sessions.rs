@@ -20,7 +20,7 @@ struct Connections {
 
 /// Returns how many connections the sink can keep open to watch its keys.
 pub fn watch_connections(sink: &TenantSink) -> usize {
-    if sink.config.source_settings().key_check != KeyCheck::Watch {
+    if sink.config.source.key_check() != KeyCheck::Watch {
         return 0;
     }
     // A key that is not configured is inferred, and so proved.

@@ -7,7 +7,8 @@
 //! | any other setting | is missing, and a warning names it |
 //! | a field | see [`crate::added_fields`] |
 
-use mz_sink_guest::{Clock, Error, Failure, Http, Level, Log, wording::warning};
+use mz_sink_guest::wording::warning;
+use mz_sink_guest::{Clock, Error, Failure, Http, Level, Log};
 use serde_json::{Value, json};
 
 use crate::client::Trouble;
@@ -161,8 +162,8 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
             if found.identity.is_none() {
                 warnings.push(warning(
                     format!(
-                        "the server omits the UUID of index `{index}`, so the sink cannot notice a \
-                     restore from a backup"
+                        "the server omits the UUID of index `{index}`, so the sink cannot notice \
+                         a restore from a backup"
                     ),
                     "run `mz-wasm-sink resnapshot` after one",
                 ));
@@ -179,8 +180,17 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
             for (alias, mut given) in self.added_aliases(index)? {
                 if given.get("filter").is_none() {
                     given["filter"] = definition()["filter"].take();
-                    warnings.push(warning(format!("the alias `{alias}` of index `{index}` has no filter, so its readers see \
-                     deleted rows"), format!("send `PUT /{}/_alias/{} {given}`", segment(index), segment(&alias))));
+                    warnings.push(warning(
+                        format!(
+                            "the alias `{alias}` of index `{index}` has no filter, so its readers \
+                             see deleted rows"
+                        ),
+                        format!(
+                            "send `PUT /{}/_alias/{} {given}`",
+                            segment(index),
+                            segment(&alias)
+                        ),
+                    ));
                 }
             }
         }

@@ -135,8 +135,8 @@ fn outcome(
             if error.kind == NOT_MAPPED {
                 refusal.failure = not_mapped(table);
             } else if is_unknown && is_tombstone {
-                let hint = "If the index has an ingest pipeline, that must accept the tombstones of \
-                            deleted rows, which have no columns; `check` says if it gets them";
+                let hint = "If the index has an ingest pipeline, that must accept the tombstones \
+                            of deleted rows, which have no columns; `check` says if it gets them";
                 refusal.failure = refusal.failure.advise(hint);
             }
             Err(Stop::Trouble(Trouble::Refused(refusal)))
@@ -209,7 +209,7 @@ fn refusal(error: &ServerError, table: &Table) -> String {
 fn not_mapped(table: &Table) -> Failure {
     let message = format!(
         "the index of view `{}` has no mapping for a field that was written: the mapping was \
-             changed, or an ingest pipeline or a template's `copy_to` adds the field",
+         changed, or an ingest pipeline or a template's `copy_to` adds the field",
         table.view
     );
     Failure::new("schema-conflict", message)

@@ -306,8 +306,8 @@ pub(crate) fn trouble(
         _ if error.reason.contains(FIELD_LIMIT) => (
             "too-many-fields",
             "The index would exceed its field limit. Raise the limit with `settings`, for example \
-             `settings = { \"mapping.total_fields.limit\" = 2000 }`. Each column of type text counts \
-             twice, unless `fields` gives it another type",
+             `settings = { \"mapping.total_fields.limit\" = 2000 }`. Each column of type text \
+             counts twice, unless `fields` gives it another type",
         ),
         _ if error.mentions(RESULT_WINDOW) => ("page-too-large", ""),
         (429, _) => ("rate-limited", ""),

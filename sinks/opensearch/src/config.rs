@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use mz_sink_guest::convergent::Names;
+use mz_sink_guest::embeddings::Transform;
 use mz_sink_guest::row_loss::OnRejectedSnapshot;
 use mz_sink_guest::wording::check_range;
 pub(crate) use mz_sink_guest::wording::invalid;
@@ -33,6 +34,7 @@ const STORED_SETTINGS: &[&str] = &[
     "bytea", "jsonb", "timestamp with time zone", "timestamp without time zone"
 ]))]
 #[schemars(extend("mz:schema-changes" = true, "mz:stored-settings" = STORED_SETTINGS))]
+#[schemars(extend("mz:embeddings" = "transforms", "mz:prepares-repairs" = true))]
 pub struct Config {
     /// The URL of the server, such as `https://search.example.com:9200`.
     pub url: String,
@@ -84,6 +86,9 @@ pub struct Config {
     /// How long the tombstone of a deleted row is kept, such as `48h`; forever when absent. This must
     /// be longer than the longest pause of a worker: an older write could bring a deleted row back.
     pub tombstone_grace: Option<String>,
+    /// Vectors that an embeddings service computes from columns.
+    #[serde(default)]
+    pub transforms: Vec<Transform>,
 }
 
 /// When a batch becomes visible to searches.

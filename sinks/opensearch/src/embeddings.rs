@@ -4,14 +4,10 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use mz_sink_guest::convergent::{self, Place, Unsent};
-use mz_sink_guest::embeddings::{
-    Element, Embedder, StoresEmbeddings, Transform, VectorStore, Vectors, embed_batch,
-};
+use mz_sink_guest::embeddings::{Element, Embedder, VectorStore, Vectors, embed_batch};
 use mz_sink_guest::requests::RequestLoop;
 use mz_sink_guest::wording::mismatch;
-use mz_sink_guest::{
-    Batch, Clock, Context, Error, Exchange, Http, Level, Log, Sink, wording::report_finding,
-};
+use mz_sink_guest::{Batch, Clock, Error, Exchange, Http, Log};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
@@ -43,38 +39,23 @@ struct Document<'a> {
     source: BTreeMap<String, &'a RawValue>,
 }
 
-impl<H: Http + Clock + Log> StoresEmbeddings for OpenSearch<H> {
-    fn open_with(
-        host: H,
-        mut context: Context<Config>,
-        transforms: Vec<Transform>,
-    ) -> Result<(Self, Option<String>), Error> {
-        let config = &mut context.config;
-        config.check()?;
-        let client = Client::new(host, config);
-        for transform in &transforms {
-            if transform.element != Element::F32 {
-                return Err(invalid("`transforms.element` must be `f32`")
-                    .advise("set the server's quantization in `fields`"));
-            }
-            if !config.fields.contains_key(&transform.attribute) {
-                let field = vector_field(&client, config, transform.dimensions)?;
-                let field = serde_json::from_value(field)?;
-                config.fields.insert(transform.attribute.clone(), field);
-            }
+/// Adds the mapping of each transform's vector to `config.fields`, unless the operator has set one.
+pub(crate) fn add_vector_fields<H: Http + Clock + Log>(
+    client: &Client<H>,
+    config: &mut Config,
+) -> Result<(), Error> {
+    for transform in &config.transforms {
+        if transform.element != Element::F32 {
+            return Err(invalid("`transforms.element` must be `f32`")
+                .advise("set the server's quantization in `fields`"));
         }
-        Self::open_client(client, context, &transforms)
+        if !config.fields.contains_key(&transform.attribute) {
+            let field = vector_field(client, config, transform.dimensions)?;
+            let field = serde_json::from_value(field)?;
+            config.fields.insert(transform.attribute.clone(), field);
+        }
     }
-
-    fn diagnose_target(&mut self) -> Result<Vec<String>, Error> {
-        if self.checkpoint()?.is_none() {
-            self.document.has_index(&self.client)?;
-        }
-        for warning in self.warnings()? {
-            report_finding(self.client.host(), Level::Warn, &warning, "");
-        }
-        Ok(Vec::new())
-    }
+    Ok(())
 }
 
 /// The default mapping of a vector, which differs between the products.

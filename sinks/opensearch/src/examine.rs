@@ -6,9 +6,8 @@
 
 use std::collections::BTreeMap;
 
-use mz_sink_guest::{
-    Clock, Error, Http, Level, Log, StoredView, wording::log_failure, wording::warning,
-};
+use mz_sink_guest::wording::{log_failure, warning};
+use mz_sink_guest::{Clock, Error, Http, Level, Log, StoredView};
 use serde_json::Value;
 
 use crate::client::Trouble;
@@ -66,8 +65,16 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
         if !index.contains('{') || !index.contains('}') {
             return Ok(());
         }
-        let findings = Findings::from(invalid(format!("`index` is `{index}`, but this sink fills in no placeholders, so all rows share \
-                 that one alias")).advise("use a plain name, and have readers filter by the column, which `routing` can speed up"));
+        let findings = Findings::from(
+            invalid(format!(
+                "`index` is `{index}`, but this sink fills in no placeholders, so all rows share \
+                 that one alias"
+            ))
+            .advise(
+                "use a plain name, and have readers filter by the column, which `routing` can \
+                 speed up",
+            ),
+        );
         if self.control.stored().is_none() && self.own_indices()?.is_empty() {
             return findings.refuse(self.client.host());
         }

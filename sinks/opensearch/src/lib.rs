@@ -52,7 +52,7 @@ pub use mz_sink_guest::row_loss::OnRejectedSnapshot;
 pub use sink::OpenSearch;
 
 mz_sink_guest::export!(
-    mz_sink_guest::embeddings::WithEmbeddings<OpenSearch<mz_sink_guest::Imports>>,
+    OpenSearch<mz_sink_guest::Imports>,
     Maintain,
     Diagnose,
     ReadBack,

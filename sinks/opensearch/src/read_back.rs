@@ -159,7 +159,7 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
         }
         let message = format!(
             "the documents of `{alias}` cannot be read back, because an index template omits \
-                 their key from `_source`"
+             their key from `_source`"
         );
         Err(Error::permanent("index-template", message)
             .advise("run `mz-wasm-sink check` for details"))

@@ -7,7 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use mz_sink_guest::convergent::digest;
-use mz_sink_guest::{Clock, Error, Failure, Http, Info, Level, Log, wording::warning};
+use mz_sink_guest::wording::warning;
+use mz_sink_guest::{Clock, Error, Failure, Http, Info, Level, Log};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 

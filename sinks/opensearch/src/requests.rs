@@ -155,8 +155,8 @@ impl<H: Http> Client<H> {
         match self.ask("PUT", &format!("/{}", segment(name)), definition) {
             Err(Trouble::Refused(it)) if it.kind == "resource_already_exists_exception" => Ok(()),
             Err(Trouble::Refused(mut refusal)) if refusal.failure.code == "refused" => {
-                let hint = "Check `settings` and `fields`, and the index templates of the server for \
-                            this name";
+                let hint = "Check `settings` and `fields`, and the index templates of the server \
+                            for this name";
                 refusal.failure = refusal.failure.advise(hint);
                 Err(Trouble::Refused(refusal))
             }

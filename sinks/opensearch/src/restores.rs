@@ -58,8 +58,8 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
         Err(Error::permanent(
             RESTORED,
             format!(
-                "index `{index}` of view `{}` was restored from a backup or replaced, and \
-                     may lack changes that the checkpoint covers",
+                "index `{index}` of view `{}` was restored from a backup or replaced, and may \
+                 lack changes that the checkpoint covers",
                 self.tables[view].view
             ),
         )

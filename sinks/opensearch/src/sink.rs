@@ -3,11 +3,12 @@
 use mz_sink_guest::convergent::{
     self, CleanupState, Commit, Control, Names, Place, Stored, Target, Unsent,
 };
-use mz_sink_guest::embeddings::Transform;
+use mz_sink_guest::embeddings::{check_service, check_transforms, lost_source};
 use mz_sink_guest::row_loss::Tallied;
+use mz_sink_guest::wording::{log_failure, report_finding};
 use mz_sink_guest::{
-    Batch, Clock, Context, Description, Error, Failure, Guarantee, Http, Info, Level, Log, Sink,
-    StoredView, wording::log_failure,
+    Batch, Clock, Context, Description, Diagnose, Error, Failure, Guarantee, Http, Info, Level,
+    Log, Sink, StoredView,
 };
 use serde_json::json;
 
@@ -15,6 +16,7 @@ use crate::added_fields::{keep_copy_to, paths};
 use crate::client::{Client, Trouble};
 use crate::config::{Config, Refresh};
 use crate::control::{Document, START_AGAIN};
+use crate::embeddings::add_vector_fields;
 use crate::examine::Obstacles;
 use crate::fields::{self, Table};
 use crate::findings::Findings;
@@ -58,6 +60,9 @@ pub struct OpenSearch<H> {
     /// Whether this instance has committed changes. Before that, it applies edits of `settings`.
     has_committed: bool,
     pub(crate) cleanup: CleanupState,
+    /// The error for every write with data, if a view has lost the sources of a transform. `open` does
+    /// not return it, so that the sink can still be retired.
+    lost_source: Option<Error>,
 }
 
 /// What a write is for.
@@ -95,9 +100,15 @@ impl<H: Http + Clock + Log> Sink for OpenSearch<H> {
         Description::keyed("opensearch", version, Guarantee::Convergent)
     }
 
-    fn open(host: H, context: Context<Config>) -> Result<(Self, Option<String>), Error> {
+    fn open(host: H, mut context: Context<Config>) -> Result<(Self, Option<String>), Error> {
+        check_transforms(&context.config.transforms, &context.views)?;
         context.config.check()?;
-        Self::open_client(Client::new(host, &context.config), context, &[])
+        let client = Client::new(host, &context.config);
+        add_vector_fields(&client, &mut context.config)?;
+        let views = context.views.clone();
+        let (mut sink, stored) = Self::open_client(client, context)?;
+        sink.lost_source = lost_source(&sink.config.transforms, &views, stored.as_deref());
+        Ok((sink, stored))
     }
 
     /// Before the first write, this fails if writing cannot resume from the checkpoint. `open` does
@@ -115,6 +126,11 @@ impl<H: Http + Clock + Log> Sink for OpenSearch<H> {
         expected: Option<&str>,
         next: &str,
     ) -> Result<(), Error> {
+        if let Some(error) = &self.lost_source
+            && batch.info().upper > batch.info().lower
+        {
+            return Err(error.clone());
+        }
         let info = batch.info();
         self.epoch = info.epoch;
         self.is_long_snapshot = info.rows > SHORT_SNAPSHOT_ROWS && !info.snapshot_of.is_empty();
@@ -136,6 +152,21 @@ impl<H: Http + Clock + Log> Sink for OpenSearch<H> {
             }
         }
         Ok(())
+    }
+}
+
+impl<H: Http + Clock + Log> Diagnose for OpenSearch<H> {
+    fn diagnose(&mut self) -> Result<Vec<String>, Error> {
+        for transform in &self.config.transforms {
+            check_service(self.client.host(), transform)?;
+        }
+        if self.checkpoint()?.is_none() {
+            self.document.has_index(&self.client)?;
+        }
+        for warning in self.warnings()? {
+            report_finding(self.client.host(), Level::Warn, &warning, "");
+        }
+        Ok(Vec::new())
     }
 }
 
@@ -280,8 +311,8 @@ impl<H: Http + Clock + Log> Target for OpenSearch<H> {
 
     fn unnamed(&self, view: usize) -> Error {
         let message = format!(
-            "the checkpoint names no index for view `{}`, which was loaded before: the \
-                 control document was edited manually",
+            "the checkpoint names no index for view `{}`, which was loaded before: the control \
+             document was edited manually",
             self.tables[view].view
         );
         Error::permanent("no-incarnation", message)
@@ -291,10 +322,9 @@ impl<H: Http + Clock + Log> Target for OpenSearch<H> {
 
 impl<H: Http + Clock + Log> OpenSearch<H> {
     /// Opens the sink with settings that have been checked.
-    pub(crate) fn open_client(
+    fn open_client(
         client: Client<H>,
         context: Context<Config>,
-        transforms: &[Transform],
     ) -> Result<(Self, Option<String>), Error> {
         let sink_id = context.sink_id;
         let config = context.config;
@@ -304,7 +334,7 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
         let names = aliases.iter();
         let names = names.map(|alias| Names::new(alias, &control, &sink_id));
         let mut findings = Findings::default();
-        let tables = fields::tables(&config, transforms, &views, &mut findings);
+        let tables = fields::tables(&config, &config.transforms, &views, &mut findings);
         findings.refuse(client.host())?;
         let mut sink = OpenSearch {
             client,
@@ -319,6 +349,7 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
             complete: vec![None; views.len()],
             purpose: Purpose::Nothing,
             has_committed: false,
+            lost_source: None,
             cleanup: CleanupState::new(&config.retired_grace, config.tombstone_grace.as_deref())?,
             control: Control::new(views.len()),
             document: Document::new(control, &sink_id, views.clone(), &config),

@@ -5,7 +5,8 @@
 //! | aliases | removed | attached while readers use it, without tombstones |
 //! | `_source` | overridden | kept, because it may be deliberate; `check` warns |
 
-use mz_sink_guest::{Clock, Error, Failure, Http, Info, Log, wording::warning};
+use mz_sink_guest::wording::warning;
+use mz_sink_guest::{Clock, Error, Failure, Http, Info, Log};
 use serde_json::{Value, json};
 
 use crate::client::{Client, Trouble};
@@ -51,7 +52,7 @@ fn drops_checkpoint(templates: &[Template], then: &str) -> Error {
     );
     Error::permanent("index-template", message).advise(format!(
         "Set `control_index` to a name that the template does not match, or remove those \
-             settings{then}"
+         settings{then}"
     ))
 }
 
@@ -165,8 +166,17 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
             let is_dropped = |field: &&str| filters.iter().any(|filter| !filter.keeps(field));
             let dropped = Vec::from_iter(fields.filter(is_dropped));
             if !dropped.is_empty() {
-                warnings.push(warning(format!("{} omits `{}` from the `_source` of `{}`, so neither readers nor `verify` \
-                     get those values", named(&templates), dropped.join("`, `"), self.aliases[view]), "unless that is intended, change the template and run `mz-wasm-sink resnapshot`"));
+                warnings.push(warning(
+                    format!(
+                        "{} omits `{}` from the `_source` of `{}`, so neither readers nor \
+                         `verify` get those values",
+                        named(&templates),
+                        dropped.join("`, `"),
+                        self.aliases[view]
+                    ),
+                    "unless that is intended, change the template and run `mz-wasm-sink \
+                     resnapshot`",
+                ));
             }
         }
         Ok(warnings)
@@ -197,8 +207,8 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
                     named(&self.client.templates(name))
                 ),
                 format!(
-                    "send `DELETE /{name}/_alias/{aliases}`, and run `mz-wasm-sink resnapshot` \
-                     if it also shows tombstones"
+                    "send `DELETE /{name}/_alias/{aliases}`, and run `mz-wasm-sink resnapshot` if \
+                     it also shows tombstones"
                 ),
             )
         }))

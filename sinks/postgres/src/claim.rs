@@ -5,15 +5,15 @@
 //! worker cannot commit again. A table without a record belongs to every sink whose checkpoint covers it:
 //! an older release has left none, and a role that does not own the table cannot write one.
 
-use mz_sink_guest::postgres::{Postgres, Statement, Transaction, Value};
-use mz_sink_guest::{Error, Failure, Info, Log, Result, StoredView};
+use mz_sink_guest::postgres::{Statement, Transaction, Value};
+use mz_sink_guest::{Error, Failure, Info, Result, StoredView};
 
 use crate::catalog::Relation;
 use crate::checkpoint::{self, OtherSink};
 use crate::config::OnExisting;
 use crate::names::{literal, qualified, quoted};
 use crate::schema_change::{Ddl, name_locked};
-use crate::sink::TableSink;
+use crate::sink::{Host, TableSink};
 use crate::table::Table;
 use crate::work::{Stop, Work};
 use crate::{former, mark};
@@ -70,7 +70,7 @@ impl Neighbors {
     }
 }
 
-impl<H: Postgres + Log> TableSink<H> {
+impl<H: Host> TableSink<H> {
     /// Reads every checkpoint table of the schema, because a tenant can choose its own.
     pub(crate) fn neighbors(&self) -> Result<Neighbors> {
         let schema = &self.config.schema;
@@ -94,14 +94,26 @@ impl<H: Postgres + Log> TableSink<H> {
 
     /// The error for a table that the checkpoint `stored` covers, and that another sink has taken over.
     pub(crate) fn displaced(&self, relations: &[Relation], stored: Option<&str>) -> Option<Error> {
-        self.tables.iter().zip(relations).find_map(|(table, found)| {
-            let owner = mark::owner(found).filter(|owner| *owner != self.checkpoint.identity)?;
-            let view = StoredView::find(stored, &table.view)?;
-            let message = format!("the sink {:?} has taken over the table {}, so this sink has stopped writing", checkpoint::sink_id(owner), table.sql);
-            (former::had_table(&view, &table.name) != Some(false))
-                .then(|| Error::permanent("table-taken-over", message).advise("Remove it with `retire`, which keeps that table. To take the table back, use \
-                 `retire --keep-data`, and start this sink with `on_existing = \"replace\"`"))
-        })
+        self.tables
+            .iter()
+            .zip(relations)
+            .find_map(|(table, found)| {
+                let owner =
+                    mark::owner(found).filter(|owner| *owner != self.checkpoint.identity)?;
+                let view = StoredView::find(stored, &table.view)?;
+                let message = format!(
+                    "the sink {:?} has taken over the table {}, so this sink has stopped writing",
+                    checkpoint::sink_id(owner),
+                    table.sql
+                );
+                (former::had_table(&view, &table.name) != Some(false)).then(|| {
+                    Error::permanent("table-taken-over", message).advise(
+                        "Remove it with `retire`, which keeps that table. To take the table back, \
+                         use `retire --keep-data`, and start this sink with `on_existing = \
+                         \"replace\"`",
+                    )
+                })
+            })
     }
 
     /// Checks that the sink may begin to write `object` to a table. Only a write knows the object, so a
@@ -141,7 +153,8 @@ impl<H: Postgres + Log> TableSink<H> {
         }
         if !found.is_owned && (owner.is_some() || !rivals.is_empty()) {
             let advice = format!(
-                "This role does not own the table, so it cannot record a takeover. For that, run {}",
+                "This role does not own the table, so it cannot record a takeover. For that, run \
+                 {}",
                 mark::set_owner(&table.sql, found, own)
             );
             return Err(Error::Permanent(

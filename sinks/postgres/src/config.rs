@@ -12,6 +12,18 @@ pub(crate) const TABLE_NAME: &str = "tables/{view}/name";
 pub(crate) const RENAME: &str = "tables/{view}/rename/{column}";
 const TYPES: &str = "tables/{view}/types/{column}";
 
+/// The settings that determine how rows are stored.
+const STORED_SETTINGS: [&str; 8] = [
+    TABLE_NAME,
+    RENAME,
+    TYPES,
+    "transforms/*/attribute",
+    "transforms/*/sources",
+    "transforms/*/model",
+    "transforms/*/dimensions",
+    "transforms/*/element",
+];
+
 /// Configuration of the PostgreSQL sink.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -21,7 +33,8 @@ const TYPES: &str = "tables/{view}/types/{column}";
     "array", "bytea", "jsonb", "timestamp with time zone", "timestamp without time zone"
 ]))]
 #[schemars(extend("mz:key-violations" = true, "mz:schema-changes" = true))]
-#[schemars(extend("mz:stored-settings" = [TABLE_NAME, RENAME, TYPES]))]
+#[schemars(extend("mz:stored-settings" = STORED_SETTINGS))]
+#[schemars(extend("mz:embeddings" = "transforms", "mz:prepares-repairs" = true))]
 #[schemars(extend("mz:keeps-deleted-rows" = "soft_delete_column"))]
 #[schemars(extend("mz:optional-capabilities" = ["http"]))]
 #[non_exhaustive]
@@ -63,9 +76,9 @@ pub struct Settings {
     /// The table that stores checkpoints, in the same schema. Several sinks can share it.
     #[serde(default = "default_checkpoint_table")]
     pub checkpoint_table: String,
-    /// Only the component has this setting, because it needs HTTP.
-    #[serde(skip)]
-    pub(crate) transforms: Vec<Transform>,
+    /// Vectors that an embeddings service computes from columns.
+    #[serde(default)]
+    pub transforms: Vec<Transform>,
 }
 
 impl Settings {

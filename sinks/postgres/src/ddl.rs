@@ -154,9 +154,8 @@ impl Planner<'_> {
         for key in &self.relation.references {
             if let Some(name) = names.iter().find(|name| key.columns.contains(name)) {
                 let message = format!(
-                    "the column {name:?} of the table {} left the view, but the sink cannot \
-                         set it to NULL, because the foreign key {:?} of the table {:?} refers \
-                         to it",
+                    "the column {name:?} of the table {} left the view, but the sink cannot set \
+                     it to NULL, because the foreign key {:?} of the table {:?} refers to it",
                     self.table.sql, key.name, key.table
                 );
                 return Err(Error::permanent("ddl-refused", message).advise(format!(
@@ -345,9 +344,8 @@ impl Planner<'_> {
             )
         };
         let message = format!(
-            "the column {current} of the table {table} has values that its new type {to} \
-                 cannot hold. With soft deletes, a row that has left the view would lose its \
-                 value for good"
+            "the column {current} of the table {table} has values that its new type {to} cannot \
+             hold. With soft deletes, a row that has left the view would lose its value for good"
         );
         Err(Error::permanent("marked-rows", message)
             .advise(format!("Correct such values, or to keep {remedy}")))

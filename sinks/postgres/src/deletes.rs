@@ -317,14 +317,16 @@ impl Blocked {
             let key = RowKey::new(&tables[*view], &tables[*view].key, key);
             let table = &tables[*view].sql;
             let message = format!(
-                "a row was deleted from its view but cannot be deleted from the table \
-                     {table}: {reason}. They are still in their views, or are stale because an \
-                     update was rejected"
+                "a row was deleted from its view but cannot be deleted from the table {table}: \
+                 {reason}. They are still in their views, or are stale because an update was \
+                 rejected"
             );
-            let error = Error::permanent("row-refused", message).advise("If they have moved or left since, use `mz-wasm-sink resnapshot` to skip this \
+            let error = Error::permanent("row-refused", message).advise(
+                "If they have moved or left since, use `mz-wasm-sink resnapshot` to skip this \
                  state. If the views do not always satisfy the foreign key, drop it. Or set \
-                 `on_violation = \"reject\"` in [sink] to keep the row, and reject rows that need its \
-                 unique values");
+                 `on_violation = \"reject\"` in [sink] to keep the row, and reject rows that need \
+                 its unique values",
+            );
             return Err(Stop::Row(error, Some(key)));
         }
         let message = format!("the row is not deleted and is now stale: {reason}");

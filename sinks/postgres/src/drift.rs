@@ -6,19 +6,20 @@
 
 use std::collections::BTreeSet;
 
-use mz_sink_guest::postgres::{Postgres, Transaction};
-use mz_sink_guest::{Error, Info, Level, Log, Result, wording::log_failure, wording::warning};
+use mz_sink_guest::postgres::Transaction;
+use mz_sink_guest::wording::{log_failure, warning};
+use mz_sink_guest::{Error, Info, Level, Result};
 
 use crate::catalog::{Column, Partition, Relation};
 use crate::finding::{self, Finding};
 use crate::occupancy::Loss;
 use crate::refusal::table_changed;
-use crate::sink::{TableSink, new_tables};
+use crate::sink::{Host, TableSink, new_tables};
 use crate::table::Table;
 use crate::work::{Stop, Work};
 use crate::{checkpoint, fit};
 
-impl<H: Postgres + Log> TableSink<H> {
+impl<H: Host> TableSink<H> {
     /// Reads the catalog again. `expected` is this worker's checkpoint.
     pub(crate) fn reload(&mut self, expected: Option<&str>) -> Result {
         let mut relations = Vec::new();
@@ -153,13 +154,13 @@ impl<H: Postgres + Log> TableSink<H> {
             return self.marks_lost(table, column);
         }
         let message = format!(
-            "{} was truncated or emptied, or it or one of its columns or partitions was \
-                 dropped and created again, so earlier data may be missing",
+            "{} was truncated or emptied, or it or one of its columns or partitions was dropped \
+             and created again, so earlier data may be missing",
             table.sql
         );
         Finding::error("table-changed", message).advise(format!(
-            "To fill it, use `mz-wasm-sink resnapshot`, or `verify --repair`. If it has all \
-                 its data, run {}",
+            "To fill it, use `mz-wasm-sink resnapshot`, or `mz-wasm-sink verify --repair`. If it \
+             has all its data, run {}",
             self.checkpoint.accept(&table.name)
         ))
     }

@@ -6,18 +6,16 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
-use mz_sink_guest::embeddings::{
-    Embedder, Extended, StoresEmbeddings, Transform, VectorStore, Vectors, embed_batch,
-};
-use mz_sink_guest::postgres::{Postgres, PostgresError, Statement, Transaction, Value};
+use mz_sink_guest::embeddings::{Embedder, Extended, VectorStore, Vectors, embed_batch};
+use mz_sink_guest::postgres::{PostgresError, Statement, Transaction, Value};
 use mz_sink_guest::row_loss::Tallied;
-use mz_sink_guest::{Batch, Chunk, Clock, Context, Error, Http, Log, Result, Sink};
+use mz_sink_guest::{Batch, Chunk, Error, Result};
 
 use crate::changes::Changes;
 use crate::config::Settings;
 use crate::lookup::{by_hash, by_key};
 use crate::names::{self, qualified};
-use crate::sink::{TableSink, new_tables, of_repeatable};
+use crate::sink::{Host, TableSink, new_tables, of_repeatable};
 use crate::table::Table;
 
 const INSUFFICIENT_PRIVILEGE: &str = "42501";
@@ -25,20 +23,15 @@ const INSUFFICIENT_PRIVILEGE: &str = "42501";
 /// Requests to the service: the default of `limits.http_in_flight`.
 const IN_FLIGHT: usize = 16;
 
-impl<H: Postgres + Log + Http + Clock + Clone> StoresEmbeddings for TableSink<H> {
-    fn open_with(
-        host: H,
-        mut context: Context<Settings>,
-        transforms: Vec<Transform>,
-    ) -> Result<(Self, Option<String>)> {
-        context.config.transforms = transforms;
-        let (sink, stored) = Self::open(host, context)?;
-        if let Some(name) = staging_name(&sink.config) {
+impl<H: Host> TableSink<H> {
+    /// Creates the staging table, if the sink has transforms and the table is missing.
+    pub(crate) fn prepare_staging(&self) -> Result {
+        if let Some(name) = staging_name(&self.config) {
             let remedy = "shorten `checkpoint_table` in [sink]";
             names::check("the staging table for embeddings", &name, remedy)?;
-            if sink.look(&name)?.is_none() {
-                let sql = qualified(&sink.config.schema, &name);
-                sink.create(&[
+            if self.look(&name)?.is_none() {
+                let sql = qualified(&self.config.schema, &name);
+                self.create(&[
                     // Its rows can be computed again, so they need not be replicated.
                     format!(
                         "CREATE UNLOGGED TABLE {sql} (sink_id text, hash text, \
@@ -48,15 +41,11 @@ impl<H: Postgres + Log + Http + Clock + Clone> StoresEmbeddings for TableSink<H>
                 ])?;
             }
         }
-        Ok((sink, stored))
+        Ok(())
     }
 
-    fn diagnose_target(&mut self) -> Result<Vec<String>> {
-        // `open` has reported the warnings.
-        self.diagnose_writes().map(|()| Vec::new())
-    }
-
-    fn write_embedded<B: Batch>(
+    /// Writes a batch, after computing its embeddings if the sink has transforms.
+    pub(crate) fn write_embedded<B: Batch>(
         &mut self,
         batch: &mut B,
         expected: Option<&str>,
@@ -68,7 +57,7 @@ impl<H: Postgres + Log + Http + Clock + Clone> StoresEmbeddings for TableSink<H>
             None
         };
         let Some(name) = name else {
-            return self.write(batch, expected, next);
+            return self.write_rows(batch, expected, next);
         };
         self.check_vector_columns()?;
         // The service's rejections count too.
@@ -106,11 +95,11 @@ impl<H: Postgres + Log + Http + Clock + Clone> StoresEmbeddings for TableSink<H>
             vectors.into_chunk()
         };
         Extended::new(batch, embedders(&tables), extend)
-            .with(|batch| self.write(batch, expected, next))
+            .with(|batch| self.write_rows(batch, expected, next))
     }
 }
 
-impl<H: Postgres + Log> TableSink<H> {
+impl<H: Host> TableSink<H> {
     /// A repair stages its vectors under an id of its own, because a worker commits meanwhile.
     fn staging_id(&self, is_repair: bool) -> String {
         let suffix = if is_repair { " (repair)" } else { "" };
@@ -140,12 +129,11 @@ impl<H: Postgres + Log> TableSink<H> {
                 let sql = &table.sql;
                 if self.has_values(sql, column)? {
                     let message = format!(
-                        "the column {name} of the table {sql} has values that no transform \
-                             wrote"
+                        "the column {name} of the table {sql} has values that no transform wrote"
                     );
                     return Err(Error::permanent("column-taken", message).advise(format!(
-                        "To keep them, choose another `attribute`. To replace them, run \
-                             ALTER TABLE {sql} ADD COLUMN {} text",
+                        "To keep them, choose another `attribute`. To replace them, run ALTER \
+                         TABLE {sql} ADD COLUMN {} text",
                         hash.sql
                     )));
                 }
@@ -175,7 +163,7 @@ struct FirstPass<'a, H> {
     refused: HashSet<String>,
 }
 
-impl<H: Postgres + Log + Http + Clock> VectorStore for FirstPass<'_, H> {
+impl<H: Host> VectorStore for FirstPass<'_, H> {
     type Error = Error;
 
     /// A vector that is staged already is added as an empty string.
@@ -218,7 +206,7 @@ struct EmbeddingStage<H> {
     sql: String,
 }
 
-impl<H: Postgres + Log + Http + Clock> EmbeddingStage<H> {
+impl<H: Host> EmbeddingStage<H> {
     /// Stages the computed vectors of some rows.
     fn insert(&self, vectors: &Vectors, rows: &[u32]) -> Result {
         let all = rows.iter().flat_map(|row| vectors.of_row(*row as usize));

@@ -1,13 +1,14 @@
 //! A problem of the target, and the statement that fixes it.
 
-use mz_sink_guest::{Error, Failure, Level, Log, Result, wording::report_finding};
+use mz_sink_guest::wording::report_finding;
+use mz_sink_guest::{Error, Failure, Level, Log, Result};
 
 /// A problem of the target.
 #[derive(Debug)]
 pub(crate) struct Finding {
     pub severity: Severity,
     /// The problem and its remedy.
-    pub failure: Failure,
+    failure: Box<Failure>,
     /// SQL that fixes the problem. It changes no rows, and keeps the rules that the application relies on.
     pub fix: Option<String>,
     /// A query that returns true if rows of the table would make the fix fail.
@@ -28,7 +29,7 @@ impl Finding {
     pub fn error(code: &str, message: impl Into<String>) -> Self {
         Self {
             severity: Severity::Error,
-            failure: Failure::new(code, message),
+            failure: Failure::new(code, message).into(),
             fix: None,
             obstacle: None,
         }
@@ -47,7 +48,7 @@ impl Finding {
     pub fn of<T>(checked: Result<T>) -> Result<Option<Self>> {
         match checked {
             Err(Error::Permanent(failure)) => Ok(Some(Self {
-                failure,
+                failure: failure.into(),
                 ..Self::error("", String::new())
             })),
             other => other.map(|_| None),
@@ -70,7 +71,7 @@ impl Finding {
     /// Adds a remedy.
     pub fn advise(self, remedy: impl Into<String>) -> Self {
         Self {
-            failure: self.failure.advise(remedy),
+            failure: self.failure.advise(remedy).into(),
             ..self
         }
     }
@@ -88,7 +89,7 @@ impl Finding {
 
 impl From<Finding> for Error {
     fn from(finding: Finding) -> Self {
-        Error::Permanent(finding.failure)
+        Error::Permanent(*finding.failure)
     }
 }
 

@@ -101,8 +101,8 @@ pub(crate) fn check(table: &mut Table, view: &View, found: &Relation) -> Vec<Fin
 pub(crate) fn warnings(table: &Table, found: &Relation) -> Vec<Finding> {
     let mut warnings = Vec::from_iter(found.write_rules.iter().map(|rule| {
         Finding::warning(format!(
-            "the table {} has the rule {rule:?}, with which PostgreSQL refuses an upsert, so \
-                 the sink can write only snapshots",
+            "the table {} has the rule {rule:?}, with which PostgreSQL refuses an upsert, so the \
+             sink can write only snapshots",
             table.sql
         ))
         .advise("replace the rule by a trigger")
@@ -114,16 +114,26 @@ pub(crate) fn warnings(table: &Table, found: &Relation) -> Vec<Finding> {
     };
     warnings.extend(delete_rules.iter().map(|rule| {
         Finding::warning(format!(
-            "the table {} has the rule {rule:?}, which replaces a DELETE, so a row that \
-                 leaves the view may stay",
+            "the table {} has the rule {rule:?}, which replaces a DELETE, so a row that leaves \
+             the view may stay",
             table.sql
         ))
         .advise("drop the rule, or set `soft_delete_column` in [sink] to keep such rows")
     }));
-    warnings.extend(found.triggers.iter().filter(|trigger| trigger.moves_rows).map(|trigger| {
-        Finding::warning(format!("the trigger {:?} of the table {} seems to move inserts to another table. Such a \
-                 row counts as refused, because every snapshot would duplicate it", trigger.name, table.sql)).advise("use PARTITION BY instead")
-    }));
+    warnings.extend(
+        found
+            .triggers
+            .iter()
+            .filter(|trigger| trigger.moves_rows)
+            .map(|trigger| {
+                Finding::warning(format!(
+                    "the trigger {:?} of the table {} seems to move inserts to another table. \
+                     Such a row counts as refused, because every snapshot would duplicate it",
+                    trigger.name, table.sql
+                ))
+                .advise("use PARTITION BY instead")
+            }),
+    );
     if let Some(trigger) = table.insert_triggers.first() {
         let required = extras(table, found)
             .into_iter()
@@ -131,7 +141,7 @@ pub(crate) fn warnings(table: &Table, found: &Relation) -> Vec<Finding> {
         warnings.extend(required.map(|extra| {
             Finding::warning(format!(
                 "the column {:?} of the table {} is not in the view, is NOT NULL and has no \
-                     default",
+                 default",
                 extra.name, table.sql
             ))
             .advise(format!(
@@ -200,7 +210,10 @@ fn missing_columns(table: &Table, view: &View, found: &Relation) -> Option<Findi
         table.sql, table.view
     );
     let finding = Finding::misfit(problem).fixed_by(format!("ALTER TABLE {} {actions}", table.sql));
-    Some(finding.advise("If the sink has already written rows, also run `mz-wasm-sink resnapshot` to fill these columns"))
+    Some(finding.advise(
+        "If the sink has already written rows, also run `mz-wasm-sink resnapshot` to fill these \
+         columns",
+    ))
 }
 
 /// The finding for a view with the constant key, if the primary key of its table is on columns of the view.
@@ -291,8 +304,8 @@ pub(crate) fn check_relation(name: &str, found: &Relation, remedy: &str) -> Vec<
     });
     let hidden = found.has_row_security.then(|| {
         Finding::misfit(format!(
-            "row-level security of the table {name} applies to the role {:?}, so the sink \
-                 would not see all rows",
+            "row-level security of the table {name} applies to the role {:?}, so the sink would \
+             not see all rows",
             found.role
         ))
         .advise("use the owner of the table, or a role with BYPASSRLS")
@@ -323,8 +336,8 @@ fn check_column(
             "the column {name:?} of the table {table} is computed (GENERATED ALWAYS)"
         ))
         .advise(format!(
-            "leave it out of the view, choose another column with `rename`, or run ALTER \
-                 TABLE {table} ALTER COLUMN {sql} DROP EXPRESSION"
+            "leave it out of the view, choose another column with `rename`, or run ALTER TABLE \
+             {table} ALTER COLUMN {sql} DROP EXPRESSION"
         )));
     }
     if there.is_always_identity && !is_key {

@@ -1,14 +1,14 @@
 //! Tells a comparison which differences the database makes on purpose; see `mz:influences` in
 //! `wit/README.md`.
 
-use mz_sink_guest::postgres::{Postgres, Statement, Transaction};
-use mz_sink_guest::{Log, Page, Result};
+use mz_sink_guest::postgres::{Statement, Transaction};
+use mz_sink_guest::{Page, Result};
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
 use crate::names::literal;
 use crate::read_back::FORMATS;
-use crate::sink::TableSink;
+use crate::sink::{Host, TableSink};
 
 /// The condition that a row belongs to a partition of the table `$1`. Unless `$2` is true, default
 /// partitions do not count.
@@ -25,7 +25,7 @@ pub(crate) struct MissingRows {
     keys: Vec<Map<String, Value>>,
 }
 
-impl<H: Postgres + Log> TableSink<H> {
+impl<H: Host> TableSink<H> {
     /// The value of `mz:influences` for a view, which is empty for most tables.
     pub(crate) fn influences(&self, view: usize) -> Map<String, Value> {
         let table = &self.tables[view];

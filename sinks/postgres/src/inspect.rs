@@ -3,14 +3,14 @@
 //! [`prepare`](crate::prepare) stops at the first error, and creates what is missing. The inspection repeats
 //! its checks without either, and works with as little as the right to read the catalog.
 
-use mz_sink_guest::postgres::{Postgres, Statement};
-use mz_sink_guest::{Error, Log, Result, Sink, StoredView};
+use mz_sink_guest::postgres::Statement;
+use mz_sink_guest::{Error, Result, Sink, StoredView};
 
 use crate::catalog::Relation;
 use crate::claim::Neighbors;
 use crate::config::OnExisting;
 use crate::finding::{self, Finding, Severity};
-use crate::sink::{TableSink, new_tables};
+use crate::sink::{Host, TableSink, new_tables};
 use crate::table::Table;
 use crate::{fit, foreign_keys, former, mark, prepare, removed_columns, snapshot};
 
@@ -29,7 +29,7 @@ enum Coverage {
     Unknown,
 }
 
-impl<H: Postgres + Log> TableSink<H> {
+impl<H: Host> TableSink<H> {
     /// Reports the warnings about tables that fit.
     pub(crate) fn report_warnings(&self) -> Result {
         for (table, found) in self.tables.iter().zip(&self.relations) {
@@ -247,8 +247,8 @@ impl<H: Postgres + Log> TableSink<H> {
                 finding.fix = None;
                 findings.push(finding);
                 finding = Finding::misfit(format!(
-                    "the table {} has rows whose key ({}) is duplicated or NULL, so it \
-                         cannot get the constraint yet",
+                    "the table {} has rows whose key ({}) is duplicated or NULL, so it cannot get \
+                     the constraint yet",
                     table.sql,
                     table.key_sql()
                 ))

@@ -77,10 +77,10 @@ mod work;
 
 pub use config::{OnExisting, OnNul, OnRemovedColumn, OnViolation, Settings, TableSettings};
 pub use mz_sink_guest::row_loss::OnRejectedSnapshot;
-pub use sink::TableSink;
+pub use sink::{Host, TableSink};
 
 mz_sink_guest::export!(
-    mz_sink_guest::embeddings::WithEmbeddings<TableSink<mz_sink_guest::Imports>>,
+    TableSink<mz_sink_guest::Imports>,
     Diagnose,
     ReadBack,
     Retire

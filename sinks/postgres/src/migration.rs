@@ -3,15 +3,15 @@
 //! `open` changes no table of a deployed sink, because the host may still refuse the change. A snapshot is
 //! written for the table as it will be, and its transaction runs the DDL.
 
-use mz_sink_guest::postgres::{Postgres, Statement, Transaction};
-use mz_sink_guest::{Error, Info, Level, Log, Result, Sink, StoredView};
+use mz_sink_guest::postgres::{Statement, Transaction};
+use mz_sink_guest::{Error, Info, Level, Result, Sink, StoredView};
 
 use crate::catalog::{self, Relation};
 use crate::ddl::Planner;
 use crate::form::is_record;
 use crate::null_key::{CONSTRAINT_PREFIX, NullKey};
 use crate::schema_change::Ddl;
-use crate::sink::{TableSink, new_tables, of_repeatable};
+use crate::sink::{Host, TableSink, new_tables, of_repeatable};
 use crate::table::Table;
 use crate::work::Stop;
 use crate::{json, mark, refusal};
@@ -25,7 +25,7 @@ impl Table {
     }
 }
 
-impl<H: Postgres + Log> TableSink<H> {
+impl<H: Host> TableSink<H> {
     /// Plans the DDL for the snapshots of a batch.
     pub(crate) fn plan_migration(&mut self, info: &Info, expected: Option<&str>) -> Result {
         if info.snapshot_of.is_empty() {

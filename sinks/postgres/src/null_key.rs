@@ -5,12 +5,12 @@
 //! abandoned at that row, and begins again after the change.
 
 use mz_sink_guest::convergent::digest;
-use mz_sink_guest::postgres::{Postgres, Statement};
-use mz_sink_guest::{Level, Log, Result};
+use mz_sink_guest::postgres::Statement;
+use mz_sink_guest::{Level, Result};
 
 use crate::catalog::Relation;
 use crate::names::quoted;
-use crate::sink::TableSink;
+use crate::sink::{Host, TableSink};
 use crate::table::Table;
 use crate::{fit, mark};
 
@@ -51,7 +51,7 @@ pub(crate) enum NullKey {
     Refused(String),
 }
 
-impl<H: Postgres + Log> TableSink<H> {
+impl<H: Host> TableSink<H> {
     /// Lets the key of a table hold NULL, or records why it must not, for the next attempt to write.
     pub(crate) fn admit_null_key(
         &mut self,

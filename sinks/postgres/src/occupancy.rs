@@ -7,12 +7,12 @@
 
 use std::collections::BTreeMap;
 
-use mz_sink_guest::postgres::{Postgres, Statement, Transaction};
-use mz_sink_guest::{Error, Info, Level, Log, Result};
+use mz_sink_guest::postgres::{Statement, Transaction};
+use mz_sink_guest::{Error, Info, Level, Result};
 
 use crate::catalog::{self, Files, Relation};
 use crate::lookup::{RESTORE, by_key};
-use crate::sink::TableSink;
+use crate::sink::{Host, TableSink};
 use crate::table::Table;
 use crate::work::{Stop, Work};
 use crate::{json, snapshot};
@@ -54,7 +54,7 @@ SELECT pg_has_role(relowner, 'USAGE') AND NOT EXISTS (SELECT FROM pg_catalog.pg_
   WHERE tablename = relname AND to_regnamespace(quote_ident(schemaname)) = relnamespace)
 FROM pg_catalog.pg_class WHERE oid = to_regclass($1)";
 
-impl<H: Postgres + Log> TableSink<H> {
+impl<H: Host> TableSink<H> {
     fn may_add_columns(&self) -> Result<bool> {
         self.holds(Statement::new(MAY_ALTER).param(self.checkpoint.table.as_str()))
     }

@@ -3,18 +3,17 @@
 //! The checks run before the write whose checkpoint first records the change. After that write, a table
 //! or column cannot be told from one that the sink has always had.
 
-use mz_sink_guest::postgres::Postgres;
-use mz_sink_guest::{Error, Info, Log, Result, StoredView};
+use mz_sink_guest::{Error, Info, Result, StoredView};
 
 use crate::catalog::Relation;
 use crate::claim::Claim;
 use crate::finding::Finding;
 use crate::names::quoted;
-use crate::sink::TableSink;
+use crate::sink::{Host, TableSink};
 use crate::table::{COUNT, ROW_ID, Table};
 use crate::{checkpoint, former, mark};
 
-impl<H: Postgres + Log> TableSink<H> {
+impl<H: Host> TableSink<H> {
     /// Refuses a write to a table or column that is not the sink's. Returns the tables to claim.
     pub(crate) fn check_ownership(
         &self,
@@ -144,13 +143,13 @@ impl<H: Postgres + Log> TableSink<H> {
             if !is_own && self.has_values(&table.sql, column)? {
                 let name = quoted(&column.name);
                 let message = format!(
-                    "the column {name} of the table {} has values that the sink did not \
-                         write, and the column {source:?} of the view would replace them",
+                    "the column {name} of the table {} has values that the sink did not write, \
+                     and the column {source:?} of the view would replace them",
                     table.sql
                 );
                 return Err(Error::permanent("column-taken", message).advise(format!(
-                    "To keep them, rename your column, or choose another one with `rename` \
-                         in [sink.tables.{:?}]. To discard them, run {}",
+                    "To keep them, rename your column, or choose another one with `rename` in \
+                     [sink.tables.{:?}]. To discard them, run {}",
                     table.view,
                     mark::statement(&table.sql, column, &column.ty.sql())
                 )));

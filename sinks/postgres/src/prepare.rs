@@ -1,13 +1,13 @@
 //! Finds, creates and checks the tables before the sink writes to them.
 
-use mz_sink_guest::postgres::{Postgres, PostgresError, Statement, Transaction, Value};
-use mz_sink_guest::{Error, Log, Result, Sink, StoredView};
+use mz_sink_guest::postgres::{PostgresError, Statement, Transaction, Value};
+use mz_sink_guest::{Error, Result, Sink, StoredView};
 
 use crate::catalog::{self, Relation};
 use crate::config::OnExisting;
 use crate::conversion::{self, Conversion};
 use crate::finding::{self, Finding, Severity};
-use crate::sink::{TableSink, new_tables, of_repeatable};
+use crate::sink::{Host, TableSink, new_tables, of_repeatable};
 use crate::table::{self, Table};
 use crate::{fit, foreign_keys, json, mark, names, refusal, snapshot};
 
@@ -15,7 +15,7 @@ use crate::{fit, foreign_keys, json, mark, names, refusal, snapshot};
 /// them with one of these codes.
 const CREATED_MEANWHILE: [&str; 3] = ["23505", "42P07", "42710"];
 
-impl<H: Postgres + Log> TableSink<H> {
+impl<H: Host> TableSink<H> {
     /// Creates or checks all tables. Returns the stored checkpoint.
     pub(crate) fn prepare(&mut self, tables: Vec<Table>) -> Result<Option<String>> {
         self.check_server()?;
@@ -168,8 +168,8 @@ impl<H: Postgres + Log> TableSink<H> {
                 .all(|c| c.is_alphanumeric() || "_ .,()[]\"".contains(c));
             if !is_name || !self.accepts("SELECT to_regtype($1) IS NOT NULL", ty)? {
                 let message = format!(
-                    "`types` in [sink.tables.{:?}] sets the column {column:?} to {ty:?}, and \
-                         the database has no such type",
+                    "`types` in [sink.tables.{:?}] sets the column {column:?} to {ty:?}, and the \
+                     database has no such type",
                     table.view
                 );
                 return Err(Error::permanent("no-type", message).advise(

@@ -1,9 +1,9 @@
 //! Reads a table back as rows of its view, so that they can be compared.
 
 use mz_sink_guest::json::{MAX_EXACT, PlainText, push_bool, push_text};
-use mz_sink_guest::postgres::{Outcome, Postgres, PostgresError, Statement, Transaction, Value};
+use mz_sink_guest::postgres::{Outcome, PostgresError, Statement, Transaction, Value};
 use mz_sink_guest::text::Type;
-use mz_sink_guest::{ColumnType, Error, Log, Page, ReadBack, ValueRef, text};
+use mz_sink_guest::{ColumnType, Error, Page, ReadBack, ValueRef, text};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, json};
 
@@ -12,7 +12,7 @@ use crate::form::Form;
 use crate::influences::MissingRows;
 use crate::lookup::IS_NULL;
 use crate::record::{self, Field};
-use crate::sink::TableSink;
+use crate::sink::{Host, TableSink};
 use crate::table::{Column, Source, Table};
 
 /// Most rows of a page.
@@ -56,7 +56,7 @@ struct Position {
 
 /// Returns the rows in the order of their keys. A row that is there several times is returned several
 /// times.
-impl<H: Postgres + Log> ReadBack for TableSink<H> {
+impl<H: Host> ReadBack for TableSink<H> {
     fn rows(&mut self, view: usize, after: Option<&[u8]>, max: u32) -> Result<Page, Error> {
         let no_view = || Error::permanent("no-view", format!("there is no view {view}"));
         self.tables.get(view).ok_or_else(no_view)?;
@@ -83,7 +83,7 @@ impl<H: Postgres + Log> ReadBack for TableSink<H> {
     }
 }
 
-impl<H: Postgres + Log> TableSink<H> {
+impl<H: Host> TableSink<H> {
     /// With `omits_values`, the view's columns outside the key are NULL.
     fn select(
         &self,

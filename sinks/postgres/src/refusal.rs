@@ -146,10 +146,10 @@ pub(crate) fn of_write(
     let (cause, remedy, limit) = if is_collision(&refusal) {
         (
             ", because another row has the same values",
-            "If rows swap such values, make the constraint \
-             DEFERRABLE: for an expression or partial index, use EXCLUDE ((expression) WITH =) WHERE \
-             (condition) DEFERRABLE. A foreign key to these columns must first be dropped, or reference \
-             the primary key. Otherwise, correct the rows and run `mz-wasm-sink resnapshot`",
+            "If rows swap such values, make the constraint DEFERRABLE: for an expression or \
+             partial index, use EXCLUDE ((expression) WITH =) WHERE (condition) DEFERRABLE. A \
+             foreign key to these columns must first be dropped, or reference the primary key. \
+             Otherwise, correct the rows and run `mz-wasm-sink resnapshot`",
             "the view has no key or the constraint is checked at commit",
         )
     } else if lacks_partition(&refusal) {
@@ -161,9 +161,8 @@ pub(crate) fn of_write(
     } else if is_of_foreign_key(&refusal) {
         (
             ": its parent is missing, or it is still referenced",
-            "Remove the rows that reference it, \
-             drop the foreign key, or correct the view and run `mz-wasm-sink resnapshot` to skip this \
-             state",
+            "Remove the rows that reference it, drop the foreign key, or correct the view and run \
+             `mz-wasm-sink resnapshot` to skip this state",
             "the change is a delete or the foreign key is DEFERRABLE",
         )
     } else {

@@ -2,15 +2,15 @@
 //! that no sink has created is the application's, and stays as it is.
 
 use mz_sink_guest::convergent::digest;
-use mz_sink_guest::postgres::{Postgres, Statement};
-use mz_sink_guest::{Info, Log, Result, StoredView};
+use mz_sink_guest::postgres::Statement;
+use mz_sink_guest::{Info, Result, StoredView};
 
 use crate::catalog::Relation;
 use crate::config::TABLE_NAME;
 use crate::mark;
 use crate::names::{qualified, quoted};
 use crate::schema_change::Ddl;
-use crate::sink::TableSink;
+use crate::sink::{Host, TableSink};
 
 /// How much of a name fits before the suffix of a removed table, in bytes.
 const MAX_STEM: usize = 30;
@@ -25,7 +25,7 @@ WITH RECURSIVE readers (oid) AS (
   JOIN pg_catalog.pg_rewrite r ON r.oid = d.objid AND r.ev_type = '1')
 SELECT string_agg(oid::regclass::text, ', ' ORDER BY oid) FROM readers WHERE oid <> to_regclass($1)";
 
-impl<H: Postgres + Log> TableSink<H> {
+impl<H: Host> TableSink<H> {
     /// The part of a name by which `retire` finds the tables of this sink's removed views.
     pub(crate) fn removed_tag(&self) -> String {
         let table = &self.config.checkpoint_table;

@@ -3,15 +3,15 @@
 //! The [planner](crate::ddl) finds these columns. They are cleared after the snapshot's rows are
 //! written, so that the rows which it marks as deleted keep their values.
 
-use mz_sink_guest::postgres::{Postgres, Statement, Transaction};
-use mz_sink_guest::{Batch, Error, Info, Level, Log, StoredView};
+use mz_sink_guest::postgres::{Statement, Transaction};
+use mz_sink_guest::{Batch, Error, Info, Level, StoredView};
 
 use crate::catalog::Relation;
 use crate::config::{OnRemovedColumn, Settings};
 use crate::finding::Finding;
 use crate::names::quoted;
 use crate::pull::CHUNK_BYTES;
-use crate::sink::TableSink;
+use crate::sink::{Host, TableSink};
 use crate::table::Table;
 use crate::work::{Stop, Work};
 use crate::{former, mark, refusal, validate};
@@ -25,7 +25,7 @@ const HASH_PREFIX: &str = "mz_hash_";
 /// The path of the setting that names the vector columns.
 const ATTRIBUTES: &str = "transforms/*/attribute";
 
-impl<H: Postgres + Log> TableSink<H> {
+impl<H: Host> TableSink<H> {
     /// Sets the removed columns of the sink's live rows to NULL.
     pub(crate) fn clear_removed_columns<T: Transaction>(
         &self,
@@ -44,8 +44,8 @@ impl<H: Postgres + Log> TableSink<H> {
             match clear(work, batch, table, view) {
                 Err(Stop::Refused(refused)) if refusal::is_about_rows(&refused) => {
                     let message = format!(
-                        "{} of the table {} left the view, but NULL is refused there by {}, \
-                             so the sink has left the table unchanged",
+                        "{} of the table {} left the view, but NULL is refused there by {}, so \
+                         the sink has left the table unchanged",
                         listed(table),
                         table.sql,
                         refusal::reason(&refused)
@@ -166,7 +166,8 @@ pub(crate) fn finding(config: &Settings, table: &Table) -> Option<Finding> {
             format!("to keep the last values, {KEEP_ADVICE}"),
         ),
         OnRemovedColumn::Keep => (
-            "but `on_removed_column = \"keep\"` keeps the last values there, which no longer change",
+            "but `on_removed_column = \"keep\"` keeps the last values there, which no longer \
+             change",
             "remove that setting to replace them by NULL".into(),
         ),
         // The planned statements show the drop.

@@ -1,11 +1,11 @@
 //! Removes the tables that the sink has created and still owns, when it ends for good.
 
-use mz_sink_guest::postgres::{Postgres, Statement, Transaction};
-use mz_sink_guest::{Error, Log, Retire, StoredView};
+use mz_sink_guest::postgres::{Statement, Transaction};
+use mz_sink_guest::{Error, Retire, StoredView};
 
 use crate::catalog::Relation;
 use crate::names::qualified;
-use crate::sink::TableSink;
+use crate::sink::{Host, TableSink};
 use crate::{json, mark};
 
 /// An existing table of a current or removed view.
@@ -17,7 +17,7 @@ struct Candidate {
     kept: Option<&'static str>,
 }
 
-impl<H: Postgres + Log> Retire for TableSink<H> {
+impl<H: Host> Retire for TableSink<H> {
     fn belongings(&mut self) -> Result<Vec<String>, Error> {
         let mut belongings = Vec::new();
         for Candidate { sql, kept, .. } in self.candidates()? {
@@ -68,7 +68,7 @@ impl<H: Postgres + Log> Retire for TableSink<H> {
     }
 }
 
-impl<H: Postgres + Log> TableSink<H> {
+impl<H: Host> TableSink<H> {
     fn candidates(&self) -> Result<Vec<Candidate>, Error> {
         let schema = self.config.schema.as_str();
         let sql = "SELECT json_agg(tablename)::text FROM pg_catalog.pg_tables \

@@ -3,17 +3,17 @@
 //! A transaction no longer sees the rows that it has removed. A suspect one is therefore rolled back
 //! before the readers' rows are counted, and is repeated if it passes.
 
-use mz_sink_guest::postgres::{Postgres, PostgresError, Statement, Transaction};
+use mz_sink_guest::postgres::{PostgresError, Statement, Transaction};
 use mz_sink_guest::row_loss::{self, OnRejectedSnapshot, Readers};
-use mz_sink_guest::{Batch, Chunk, Log, Result};
+use mz_sink_guest::{Batch, Chunk, Result};
 
 use crate::changes::Changes;
 use crate::config::OnExisting;
 use crate::refusal;
-use crate::sink::{TableSink, of_repeatable};
+use crate::sink::{Host, TableSink, of_repeatable};
 use crate::work::{Stop, Work};
 
-impl<H: Postgres + Log> TableSink<H> {
+impl<H: Host> TableSink<H> {
     /// Stops a transaction that has written all its rows, if it may have to be withheld.
     pub(crate) fn withhold_if_suspect<T: Transaction>(
         &self,
@@ -50,7 +50,7 @@ impl<H: Postgres + Log> TableSink<H> {
     }
 }
 
-impl<H: Postgres + Log> Readers for TableSink<H> {
+impl<H: Host> Readers for TableSink<H> {
     fn count(&self, view: usize) -> Result<u64> {
         let table = &self.tables[view];
         let outcome = self.run(Statement::new(format!(

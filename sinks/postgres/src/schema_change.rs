@@ -24,8 +24,7 @@ pub(crate) fn name_locked(tables: &str) -> impl Fn(Stop) -> Stop {
 
 fn locked(tables: &str) -> Error {
     let message = format!(
-        "the sink cannot alter {tables} (lock timeout), because another transaction is using \
-             it"
+        "the sink cannot alter {tables} (lock timeout), because another transaction is using it"
     );
     // The server is available. Asking for a retry makes the host wait for much longer than in an outage.
     Error::Retryable(
@@ -65,14 +64,14 @@ impl Ddl {
         // pgvector has no SQLSTATE of its own for this.
         if refused.message.starts_with("column cannot have more than") {
             let message = format!(
-                "a vector index prevents a change of dimensions ({}), so the sink has left \
-                     {} unchanged",
+                "a vector index prevents a change of dimensions ({}), so the sink has left {} \
+                 unchanged",
                 refused.message,
                 self.lock.as_deref().unwrap_or("the table")
             );
             return Error::permanent("ddl-refused", message).advise(
-                "Lower `dimensions` to this limit, or drop the index and start the sink again. \
-                 An index on `halfvec` (`element = \"f16\"`) allows up to 4000 dimensions",
+                "Lower `dimensions` to this limit, or drop the index and start the sink again. An \
+                 index on `halfvec` (`element = \"f16\"`) allows up to 4000 dimensions",
             );
         }
         let is_about_rows = refusal::is_about_rows(&refused) && refused.code != TOO_MANY_COLUMNS;

@@ -2,10 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use mz_sink_guest::embeddings::{check_service, check_transforms, lost_source};
 use mz_sink_guest::postgres::{Outcome, Postgres, PostgresError, Refusal, Statement, Value};
 use mz_sink_guest::row_loss::Tallied;
 use mz_sink_guest::{
-    Batch, Context, Description, Error, Guarantee, Info, Level, Log, Result, Sink, StoredView, View,
+    Batch, Clock, Context, Description, Diagnose, Error, Guarantee, Http, Info, Level, Log, Result,
+    Sink, StoredView, View,
 };
 
 use crate::catalog::{Fingerprint, Relation};
@@ -61,9 +63,17 @@ pub struct TableSink<H> {
     pub(crate) unrecorded_writes: u64,
     /// Whether the server has refused a [bulk] write, so that this instance attempts no more.
     avoids_bulk: bool,
+    /// The error for every write with data, if a view has lost the sources of a transform. `open` does
+    /// not return it, so that the sink can still be retired.
+    lost_source: Option<Error>,
 }
 
-impl<H: Postgres + Log> Sink for TableSink<H> {
+/// The capabilities that the sink uses. It needs HTTP and the clock only for embeddings.
+pub trait Host: Postgres + Log + Http + Clock + Clone {}
+
+impl<H: Postgres + Log + Http + Clock + Clone> Host for H {}
+
+impl<H: Host> Sink for TableSink<H> {
     type Host = H;
     type Config = Settings;
 
@@ -73,6 +83,44 @@ impl<H: Postgres + Log> Sink for TableSink<H> {
     }
 
     fn open(host: H, context: Context<Settings>) -> Result<(Self, Option<String>)> {
+        check_transforms(&context.config.transforms, &context.views)?;
+        let (mut sink, stored) = Self::open_tables(host, context)?;
+        sink.prepare_staging()?;
+        sink.lost_source = lost_source(&sink.config.transforms, &sink.views, stored.as_deref());
+        Ok((sink, stored))
+    }
+
+    fn checkpoint(&mut self) -> Result<Option<String>> {
+        self.obstacle.clone().map_or(Ok(()), Err)?;
+        let outcome = self.run(self.checkpoint.read_latest())?;
+        if outcome.rows.first().and_then(|row| row.get(1)) == Some(&Value::Bool(true)) {
+            return Err(refusal::read_only());
+        }
+        Ok(outcome.text().map(str::to_owned))
+    }
+
+    fn write<B: Batch>(&mut self, batch: &mut B, expected: Option<&str>, next: &str) -> Result {
+        if let Some(error) = &self.lost_source
+            && batch.info().upper > batch.info().lower
+        {
+            return Err(error.clone());
+        }
+        self.write_embedded(batch, expected, next)
+    }
+}
+
+impl<H: Host> Diagnose for TableSink<H> {
+    fn diagnose(&mut self) -> Result<Vec<String>> {
+        for transform in &self.config.transforms {
+            check_service(&self.host, transform)?;
+        }
+        // `open` has reported the warnings.
+        self.diagnose_writes().map(|()| Vec::new())
+    }
+}
+
+impl<H: Host> TableSink<H> {
+    fn open_tables(host: H, context: Context<Settings>) -> Result<(Self, Option<String>)> {
         let Context {
             sink_id,
             config,
@@ -105,6 +153,7 @@ impl<H: Postgres + Log> Sink for TableSink<H> {
             occupancy: None,
             unrecorded_writes: 0,
             avoids_bulk: false,
+            lost_source: None,
         };
         let stored = sink.prepare(tables).inspect_err(|error| {
             if let Error::Permanent(_) = error {
@@ -138,16 +187,12 @@ impl<H: Postgres + Log> Sink for TableSink<H> {
         Ok((sink, latest))
     }
 
-    fn checkpoint(&mut self) -> Result<Option<String>> {
-        self.obstacle.clone().map_or(Ok(()), Err)?;
-        let outcome = self.run(self.checkpoint.read_latest())?;
-        if outcome.rows.first().and_then(|row| row.get(1)) == Some(&Value::Bool(true)) {
-            return Err(refusal::read_only());
-        }
-        Ok(outcome.text().map(str::to_owned))
-    }
-
-    fn write<B: Batch>(&mut self, batch: &mut B, expected: Option<&str>, next: &str) -> Result {
+    pub(crate) fn write_rows<B: Batch>(
+        &mut self,
+        batch: &mut B,
+        expected: Option<&str>,
+        next: &str,
+    ) -> Result {
         let batch = &mut Tallied::new(batch);
         self.try_write(batch, expected, next).inspect_err(|error| {
             // Other tables are likely to need their owner too.
@@ -158,7 +203,7 @@ impl<H: Postgres + Log> Sink for TableSink<H> {
     }
 }
 
-impl<H: Postgres + Log> TableSink<H> {
+impl<H: Host> TableSink<H> {
     /// Tells the host which tables may have rows of the application, so that it records the keys that the
     /// sink writes.
     fn report_shared_tables(&self) {

@@ -46,8 +46,11 @@ pub(crate) fn not_empty_error(table: &Table) -> Error {
         "the table {} is not empty, and this sink has no checkpoint for it",
         table.sql
     );
-    Error::permanent("table-not-empty", message).advise(format!("set `on_existing = \"replace\"` in [sink] to replace its rows with those of the view {:?}, \
-             which also deletes those of your application, or choose another table", table.view))
+    Error::permanent("table-not-empty", message).advise(format!(
+        "set `on_existing = \"replace\"` in [sink] to replace its rows with those of the view \
+         {:?}, which also deletes those of your application, or choose another table",
+        table.view
+    ))
 }
 
 /// Which of a table's earlier rows a snapshot deletes.

@@ -59,7 +59,7 @@ impl SoftDelete {
         if !is_timestamp || !defaults_to_null {
             return Err(Finding::misfit(format!(
                 "the column {} of the table {table} cannot mark deleted rows, which needs a \
-                     timestamp that allows NULL and has no default",
+                 timestamp that allows NULL and has no default",
                 self.sql
             ))
             .advise("set another `soft_delete_column` in [sink]"));

@@ -4,8 +4,8 @@
 //! survives both. It is written before the first row is marked, and belongs to the table rather than to a
 //! sink, so it also protects the marked rows from a successor.
 
-use mz_sink_guest::postgres::{Postgres, Statement};
-use mz_sink_guest::{Error, Log, Result, StoredView};
+use mz_sink_guest::postgres::Statement;
+use mz_sink_guest::{Error, Result, StoredView};
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::{Column, Relation};
@@ -13,7 +13,7 @@ use crate::checkpoint::Checkpoint;
 use crate::finding::Finding;
 use crate::mark;
 use crate::names::{literal, quoted};
-use crate::sink::TableSink;
+use crate::sink::{Host, TableSink};
 use crate::table::Table;
 
 /// How the deleted rows of a table are marked.
@@ -96,7 +96,7 @@ fn row_id(table: &str) -> String {
     format!("soft deletes of {table}")
 }
 
-impl<H: Postgres + Log> TableSink<H> {
+impl<H: Host> TableSink<H> {
     /// Returns the first view whose table or record has to change before rows are written, with the
     /// statements. Fails if a changed key would let rows of the view overwrite other rows.
     pub(crate) fn next_soft_delete_change(&self) -> Result<Option<(usize, Vec<String>)>> {
@@ -166,10 +166,9 @@ impl<H: Postgres + Log> TableSink<H> {
             table.sql
         );
         Err(Error::permanent("marked-rows", message).advise(format!(
-            "If one of them has left the view, a different row with the same ({}) would \
-                 overwrite it for good. Restore the key, or set another `name` in \
-                 [sink.tables.{:?}] to leave this table as it is. To allow that its rows are \
-                 overwritten, run {}",
+            "If one of them has left the view, a different row with the same ({}) would overwrite \
+             it for good. Restore the key, or set another `name` in [sink.tables.{:?}] to leave \
+             this table as it is. To allow that its rows are overwritten, run {}",
             table.key_sql(),
             table.view,
             self.checkpoint.set_soft_deletes(&table.name, &wanted)?
@@ -179,15 +178,15 @@ impl<H: Postgres + Log> TableSink<H> {
     /// The error for a table that needs a snapshot because its `column` for soft deletes was dropped.
     pub(crate) fn marks_lost(&self, table: &Table, column: &str) -> Finding {
         let message = format!(
-            "the column {} of the table {} was dropped, so the rows that it marked as \
-                 deleted look like rows of the view",
+            "the column {} of the table {} was dropped, so the rows that it marked as deleted \
+             look like rows of the view",
             quoted(column),
             table.sql
         );
         Finding::error("table-changed", message).advise(format!(
             "To correct that, use `mz-wasm-sink resnapshot`, which marks them again if \
-                 `soft_delete_column` is set, and otherwise deletes them. If no row was marked, \
-                 run {} OR sink_id = {}",
+             `soft_delete_column` is set, and otherwise deletes them. If no row was marked, run \
+             {} OR sink_id = {}",
             self.checkpoint.remove_soft_deletes(&table.name),
             literal(&self.checkpoint.marker(&table.name))
         ))

@@ -1,15 +1,14 @@
 //! Asks the host for a comparison when a table may no longer match its view; see "Suspicions" in
 //! `wit/README.md`.
 
-use mz_sink_guest::postgres::Postgres;
-use mz_sink_guest::{Level, Log};
+use mz_sink_guest::Level;
 
 use crate::catalog::Relation;
-use crate::sink::TableSink;
+use crate::sink::{Host, TableSink};
 
 const FIELD: &str = "mz:suspicion";
 
-impl<H: Postgres + Log> TableSink<H> {
+impl<H: Host> TableSink<H> {
     /// Asks for one comparison. Must precede the commit that ends the evidence for it.
     pub(crate) fn report_suspicion(&self) {
         let message = "a table may have lost rows or changes";

@@ -214,13 +214,13 @@ impl Table {
             return Ok(());
         };
         let message = format!(
-            "the table {} cannot have a column {name:?}, because PostgreSQL has a system \
-                 column of that name",
+            "the table {} cannot have a column {name:?}, because PostgreSQL has a system column \
+             of that name",
             self.sql
         );
         Err(Error::permanent("invalid-name", message).advise(format!(
-            "choose another name in [sink.tables.{:?}], such as `rename = {{ {name} = \
-                 \"{name}_\" }}`",
+            "choose another name in [sink.tables.{:?}], such as `rename = {{ {name} = \"{name}_\" \
+             }}`",
             self.view
         )))
     }
@@ -395,8 +395,8 @@ pub(crate) fn check_settings(config: &Settings, views: &[View]) -> Result<(), Er
         for (setting, columns) in [("rename", &own.rename), ("types", &own.types)] {
             if let Some(column) = columns.keys().find(|column| !is_there(column)) {
                 let message = format!(
-                    "`{setting}` in [sink.tables.{name:?}] names the column {column:?}, \
-                         which the view does not have"
+                    "`{setting}` in [sink.tables.{name:?}] names the column {column:?}, which the \
+                     view does not have"
                 );
                 return Err(Error::permanent("no-column", message).advise("correct or remove it"));
             }

@@ -11,9 +11,8 @@ use mz_sink_guest::event_format::{Change, EventFormat};
 use mz_sink_guest::queue::{
     Limits, Message, Options, Outcome, Outcomes, Packing, Queue, key_digest, split_url,
 };
-use mz_sink_guest::{
-    Error, Failure, Http, HttpError, Request, Response, Result, wording::invalid, wording::warning,
-};
+use mz_sink_guest::wording::{invalid, warning};
+use mz_sink_guest::{Error, Failure, Http, HttpError, Request, Response, Result};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
@@ -140,10 +139,7 @@ impl Settings {
                 let mut why = failure("message-too-large");
                 why.message += ", because the message is too large";
                 Outcome::Reject(
-                    why.advise(
-                        "shorten or omit large columns \
-                              in the view",
-                    ),
+                    why.advise("shorten or omit large columns in the view"),
                     message.into(),
                 )
             }
@@ -162,7 +158,8 @@ impl Settings {
             ),
             403 => stop(
                 "access-denied",
-                "grant roles/pubsub.publisher on the topic, and enable the Pub/Sub API in its project",
+                "grant roles/pubsub.publisher on the topic, and enable the Pub/Sub API in its \
+                 project",
             ),
             404 => stop(
                 "topic-not-found",
@@ -232,7 +229,7 @@ impl Queue for Settings {
         if !matches!(split_url(&self.endpoint), Some((_, "" | "/"))) {
             return Err(invalid("sink.endpoint is invalid").advise(
                 "set it to a URL without a path, such as \
-                     https://europe-west1-pubsub.googleapis.com",
+                 https://europe-west1-pubsub.googleapis.com",
             ));
         }
         Ok(Options {

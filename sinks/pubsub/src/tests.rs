@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use mz_sink_guest::queue::QueueSink;
 use mz_sink_guest::testing::JsonBatch;
-use mz_sink_guest::{Column, ColumnType, Context, Diagnose, Sink, View};
+use mz_sink_guest::{Column, ColumnType, Context, Sink, View};
 use serde_json::json;
 
 use super::*;
@@ -196,7 +196,11 @@ fn the_diagnosis_publishes_nothing_and_needs_only_the_permission_to_publish() {
             assert_eq!(request.body, br#"{"messages":[]}"#);
             error(publish, "", "")
         };
-        open(1, host).diagnose().map(|warnings| warnings.len())
+        let settings = json!({
+            "topic": "projects/p/topics/t", "endpoint": "https://pubsub.test", "signing": "google",
+        });
+        let settings: Settings = serde_json::from_value(settings).unwrap();
+        settings.diagnose(&host).map(|warnings| warnings.len())
     };
     let granted = || reply(200, &json!({ "permissions": [PERMISSION] }));
     assert_eq!(diagnose(400, granted()), Ok(0));

@@ -52,8 +52,8 @@ impl Acknowledged {
         if self.is_lost && is_skip {
             return Err(Error::permanent(
                 "entries-lost",
-                "cannot skip the failed batch, because Redis may have lost entries that it \
-                     had accepted",
+                "cannot skip the failed batch, because Redis may have lost entries that it had \
+                 accepted",
             )
             .advise("restart the sink to append the batch again"));
         }

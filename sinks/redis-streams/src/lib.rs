@@ -8,9 +8,10 @@ use std::collections::BTreeMap;
 use mz_sink_guest::delivery::{EventReader, Snapshot};
 use mz_sink_guest::event_format::{Change, EventFormat};
 use mz_sink_guest::redis::{Command, Redis};
+use mz_sink_guest::wording::invalid;
 use mz_sink_guest::{
     Batch, Context, Description, Diagnose, Error, Log, Result, Retire, Sink, StoredView, View,
-    typed_rows, wording::invalid,
+    typed_rows,
 };
 use redis_fence::{Action, Candidate, Claim, KEY_PREFIX, Operation, Pattern, Store, Write};
 use schemars::JsonSchema;
@@ -248,8 +249,8 @@ fn check_entries(
 
 fn entries_lost(stream: &str) -> Error {
     let message = format!(
-        "a primary of the cluster has lost committed entries of the stream `{stream}`, as in \
-             a flush or a failover, so consumers may have missed changes"
+        "a primary of the cluster has lost committed entries of the stream `{stream}`, as in a \
+         flush or a failover, so consumers may have missed changes"
     );
     Error::permanent("entries-lost", message).advise(
         "run `mz-wasm-sink resnapshot` to send every row again, and have consumers drop the keys \

@@ -45,8 +45,8 @@ impl ExpiryPolicy {
                 | ColumnType::Date
                 | ColumnType::MzTimestamp => Ok(at),
                 _ => Err(invalid(format!(
-                    "{prefix}.expires_at must name a column of type timestamptz, timestamp, \
-                         date or mz_timestamp"
+                    "{prefix}.expires_at must name a column of type timestamptz, timestamp, date \
+                     or mz_timestamp"
                 ))
                 .advise("convert the column in the view, for example with to_timestamp()")),
             }
@@ -175,13 +175,13 @@ pub(crate) fn rules(
             return Err(Error::permanent(
                 "settings-changed",
                 format!(
-                    "the `ttl` or `expires_at` setting of view `{name}` has changed since \
-                         its keys were written"
+                    "the `ttl` or `expires_at` setting of view `{name}` has changed since its \
+                     keys were written"
                 ),
             )
             .advise(
-                "run `mz-wasm-sink resnapshot` to apply it to all keys, or restore the \
-                     previous setting",
+                "run `mz-wasm-sink resnapshot` to apply it to all keys, or restore the previous \
+                 setting",
             ));
         }
         rules.extend(rule.map(|rule| (name.clone(), rule)));

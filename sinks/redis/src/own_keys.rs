@@ -119,8 +119,8 @@ fn checked(reply: Reply) -> Result<Reply> {
         if let Error::Permanent(failure) = &mut error
             && failure.code == "redis-denied"
         {
-            *failure.remedy.get_or_insert_default() += ", but until the keys of an earlier format or template have been deleted, \
-                it also needs `+get` and access to those keys";
+            *failure.remedy.get_or_insert_default() += ", but until the keys of an earlier format \
+                or template have been deleted, it also needs `+get` and access to those keys";
         }
         error
     })

@@ -75,7 +75,10 @@ impl<H: Redis + Log> Sink for RedisSink<H> {
             && failure.code == OUT_OF_MEMORY
         {
             // Later deletes wait behind this batch, but a snapshot replaces it.
-            *failure = failure.clone().advise("to shrink the cache instead, remove rows from the view and run `mz-wasm-sink resnapshot`");
+            *failure = failure.clone().advise(
+                "to shrink the cache instead, remove rows from the view and run `mz-wasm-sink \
+                 resnapshot`",
+            );
         }
         result
     }
@@ -234,8 +237,7 @@ fn check_existing_keys(
         };
         let message = problem;
         Err(Error::permanent("keys-exist", message).advise(format!(
-            "{advice}, or {rule}set sink.existing_keys = \"replace\" to overwrite and delete \
-                 them"
+            "{advice}, or {rule}set sink.existing_keys = \"replace\" to overwrite and delete them"
         )))
     } else if candidate.has_hidden_peers {
         Err(candidate.unproven(&problem, &format!(", or {advice}")))

@@ -9,7 +9,8 @@ use mz_sink_guest::event_format::{Change, EventFormat};
 use mz_sink_guest::queue::{
     Limits, Message, Options, Outcomes, Packing, Queue, key_digest, split_url,
 };
-use mz_sink_guest::{Error, Failure, Http, Request, Response, Result, wording::warning};
+use mz_sink_guest::wording::warning;
+use mz_sink_guest::{Error, Failure, Http, Request, Response, Result};
 use schemars::JsonSchema;
 use serde::Deserialize;
 

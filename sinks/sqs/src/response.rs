@@ -110,26 +110,51 @@ impl ServiceError {
         match &*self.code {
             _ if is_too_large => {
                 let mut why = failure("message-too-large");
- why.message += ", because the message is too large";
- Outcome::Reject(why.advise("raise the queue's \
-                              MaximumMessageSize, or shorten or omit large columns in the view"), self.message)
+                why.message += ", because the message is too large";
+                Outcome::Reject(
+                    why.advise(
+                        "raise the queue's MaximumMessageSize, or shorten or omit large columns \
+                         in the view",
+                    ),
+                    self.message,
+                )
             }
-            "InvalidMessageContents" => {
-                Outcome::Reject(failure("invalid-message"), self.message)
-            }
+            "InvalidMessageContents" => Outcome::Reject(failure("invalid-message"), self.message),
             code if code.contains("Throttl") || code == "OverLimit" || self.status == 429 => {
                 Outcome::Retry(failure("throttled"))
             }
             // The host reloads or refreshes credentials.
-            "ExpiredToken" | "RequestExpired" => Outcome::Retry(failure("credentials-expired").advise("renew the credentials of the signing rule, and check the system clock")),
-            "QueueDoesNotExist" | "NonExistentQueue" | "InvalidAddress" => Outcome::Stop(failure("queue-not-found").advise("create the queue, or correct sink.queue_url and the region of the signing rule")),
-            "AccessDenied" => Outcome::Stop(failure("access-denied").advise("allow sqs:SendMessage on the queue, in the caller's policy or the queue's")),
-            code if code.to_ascii_lowercase().starts_with("kms") => Outcome::Stop(failure("kms").advise("enable the queue's KMS key, and allow kms:GenerateDataKey and kms:Decrypt on it")),
+            "ExpiredToken" | "RequestExpired" => {
+                Outcome::Retry(failure("credentials-expired").advise(
+                    "renew the credentials of the signing rule, and check the system clock",
+                ))
+            }
+            "QueueDoesNotExist" | "NonExistentQueue" | "InvalidAddress" => {
+                Outcome::Stop(failure("queue-not-found").advise(
+                    "create the queue, or correct sink.queue_url and the region of the signing \
+                     rule",
+                ))
+            }
+            "AccessDenied" => Outcome::Stop(failure("access-denied").advise(
+                "allow sqs:SendMessage on the queue, in the caller's policy or the queue's",
+            )),
+            code if code.to_ascii_lowercase().starts_with("kms") => {
+                Outcome::Stop(failure("kms").advise(
+                    "enable the queue's KMS key, and allow kms:GenerateDataKey and kms:Decrypt on \
+                     it",
+                ))
+            }
             _ if self.is_transient => Outcome::Retry(failure("unavailable")),
             code if matches!(self.status, 401 | 403) || is_about_credentials(code) => {
-                Outcome::Stop(failure("unauthenticated").advise("check the credentials and the region of the signing rule, and the system clock"))
+                Outcome::Stop(failure("unauthenticated").advise(
+                    "check the credentials and the region of the signing rule, and the system \
+                     clock",
+                ))
             }
-            _ => Outcome::Stop(failure("request-refused").advise("check that sink.queue_url is the URL of an SQS queue")),
+            _ => Outcome::Stop(
+                failure("request-refused")
+                    .advise("check that sink.queue_url is the URL of an SQS queue"),
+            ),
         }
     }
 }

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use mz_sink_guest::queue::QueueSink;
 use mz_sink_guest::testing::JsonBatch;
 use mz_sink_guest::{
-    Batch, Chunk, Column, ColumnType, Context, Diagnose, HttpError, Info, PullError, Sink, View,
+    Batch, Chunk, Column, ColumnType, Context, HttpError, Info, PullError, Sink, View,
 };
 use serde_json::{Value, json};
 
@@ -423,7 +423,8 @@ fn the_diagnosis_sends_no_message_and_needs_only_the_permission_to_send() {
             assert!(entries(&request).is_empty());
             error(400, send, "")
         };
-        open(host).diagnose().map(|warnings| warnings.len())
+        let settings = context(json!({}), &["id"]).config;
+        settings.diagnose(&host).map(|warnings| warnings.len())
     };
     let found = || reply(200, &json!({}));
     let denied = error(400, "AccessDenied", "");

@@ -106,8 +106,8 @@ impl ControlDocument {
         Error::permanent(
             "no-incarnation",
             format!(
-                "the checkpoint names no namespace for view `{view}`, which was loaded \
-                     before: document `{}` was edited manually",
+                "the checkpoint names no namespace for view `{view}`, which was loaded before: \
+                 document `{}` was edited manually",
                 self.id
             ),
         )
@@ -179,8 +179,8 @@ impl ControlDocument {
             ),
         )
         .advise(
-            "delete it to start again with a snapshot; if something else uses that \
-                 namespace, set `control_namespace` to another name",
+            "delete it to start again with a snapshot; if something else uses that namespace, set \
+             `control_namespace` to another name",
         )
     }
 

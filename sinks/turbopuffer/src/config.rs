@@ -6,9 +6,9 @@ use mz_sink_guest::embeddings::check_secret_name;
 #[doc(inline)]
 pub use mz_sink_guest::embeddings::{Element, Transform};
 use mz_sink_guest::row_loss::OnRejectedSnapshot;
-use mz_sink_guest::wording::check_range;
 pub(crate) use mz_sink_guest::wording::invalid;
-use mz_sink_guest::{Error, Level, Log, wording::report_finding, wording::warning};
+use mz_sink_guest::wording::{check_range, report_finding, warning};
+use mz_sink_guest::{Error, Level, Log};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -278,12 +278,12 @@ impl Config {
             for name in options.unknown.keys() {
                 let message = warning(
                     format!(
-                        "`full_text_search` has the unknown option `{name}` for `{column}`, which is \
-                     sent as it is"
+                        "`full_text_search` has the unknown option `{name}` for `{column}`, which \
+                         is sent as it is"
                     ),
                     "check its spelling. The known options are `language`, `stemming`, \
-                 `remove_stopwords`, `case_sensitive`, `ascii_folding`, `tokenizer`, \
-                 `max_token_length`, `k1`, `b` and `k3`",
+                     `remove_stopwords`, `case_sensitive`, `ascii_folding`, `tokenizer`, \
+                     `max_token_length`, `k1`, `b` and `k3`",
                 );
                 report_finding(host, Level::Warn, &message, "");
             }

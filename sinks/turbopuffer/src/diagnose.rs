@@ -4,10 +4,8 @@
 use std::collections::BTreeMap;
 
 use mz_sink_guest::text::Type;
-use mz_sink_guest::{
-    Clock, Diagnose, Error, Failure, Http, Level, Log, StoredView, wording::log_failure,
-    wording::report_finding, wording::warning,
-};
+use mz_sink_guest::wording::{log_failure, report_finding, warning};
+use mz_sink_guest::{Clock, Diagnose, Error, Failure, Http, Level, Log, StoredView};
 use serde_json::{Map, Value, json};
 
 use crate::client::Trouble;

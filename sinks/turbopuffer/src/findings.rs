@@ -1,6 +1,7 @@
 //! Collects the problems of all views and columns, so that one inspection reports each of them.
 
-use mz_sink_guest::{Error, Failure, Level, Log, wording::report_finding};
+use mz_sink_guest::wording::report_finding;
+use mz_sink_guest::{Error, Failure, Level, Log};
 
 /// The permanent errors found so far, without repeats.
 #[derive(Debug, Default)]

@@ -12,7 +12,8 @@ use base64_simd::STANDARD;
 use mz_sink_guest::convergent::missing;
 use mz_sink_guest::json::{PlainText, exact};
 use mz_sink_guest::text::{Type, append};
-use mz_sink_guest::{Clock, Error, Http, Level, Log, Page, ReadBack, wording::log_failure};
+use mz_sink_guest::wording::log_failure;
+use mz_sink_guest::{Clock, Error, Http, Level, Log, Page, ReadBack};
 use serde::Serialize;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
@@ -295,8 +296,7 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
             let values = row(table, &positions, document);
             identity::identified(table, &id, PageRow { extra, values }).ok_or_else(|| {
                 let message = format!(
-                    "the namespace `{namespace}` has a document whose id is not that of its \
-                         key"
+                    "the namespace `{namespace}` has a document whose id is not that of its key"
                 );
                 Error::permanent("misplaced-document", message)
                     .advise("run `mz-wasm-sink resnapshot`")

@@ -247,8 +247,8 @@ fn table(config: &Config, view: &View, numerics: AttributeType) -> Result<Table,
         if let Some(vector) = vector {
             if !matches!(column.ty, ColumnType::Other(_)) || view.key.contains(&index) {
                 return Err(invalid(format!(
-                    "`vectors` names {setting}, which is not an array or list of numbers \
-                         outside the key"
+                    "`vectors` names {setting}, which is not an array or list of numbers outside \
+                     the key"
                 ))
                 .advise("remove it"));
             }
@@ -353,8 +353,7 @@ fn table(config: &Config, view: &View, numerics: AttributeType) -> Result<Table,
             }
             if schema.insert(name.clone(), entry).is_some() {
                 return Err(invalid(format!(
-                    "a transform writes the attribute `{name}` of `{}`, which is already in \
-                         use",
+                    "a transform writes the attribute `{name}` of `{}`, which is already in use",
                     view.name
                 ))
                 .advise("give it another name, or rename the column")
@@ -497,8 +496,7 @@ fn add_options(
                     _ => "`transforms`",
                 };
                 return Err(invalid(format!(
-                    "`schema` cannot change `{name}` of the attribute `{attribute}` of \
-                         `{view}`"
+                    "`schema` cannot change `{name}` of the attribute `{attribute}` of `{view}`"
                 ))
                 .advise(format!("use {setting}")));
             }

@@ -11,9 +11,8 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use mz_sink_guest::convergent::digest;
-use mz_sink_guest::{
-    Clock, Error, Failure, Http, Level, Log, StoredView, wording::log_failure, wording::warning,
-};
+use mz_sink_guest::wording::{log_failure, warning};
+use mz_sink_guest::{Clock, Error, Failure, Http, Level, Log, StoredView};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 

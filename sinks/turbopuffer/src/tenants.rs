@@ -72,8 +72,8 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
                     ),
                 )
                 .advise(
-                    "Run `mz-wasm-sink resnapshot` to move its documents, or restore the \
-                         previous setting",
+                    "Run `mz-wasm-sink resnapshot` to move its documents, or restore the previous \
+                     setting",
                 ));
             }
         }

@@ -189,8 +189,8 @@ impl Endpoint {
             "sink.url"
         };
         Err(wrong_template(format!(
-            "{setting} uses row.{}, but a deletion has only the key of `{}` ({}), so it \
-                 would go to another URL",
+            "{setting} uses row.{}, but a deletion has only the key of `{}` ({}), so it would go \
+             to another URL",
             used.join(", row."),
             view.name,
             key.join(", ")

@@ -94,8 +94,7 @@ pub(crate) fn statuses(config: &Config, response: &Response, events: usize) -> R
     };
     let mismatch = |setting: &str, pointer: &str, expected: &str| {
         let message = format!(
-            "sink.results.{setting} is {pointer}, but the response does not have {expected} \
-                 there"
+            "sink.results.{setting} is {pointer}, but the response does not have {expected} there"
         );
         Error::permanent("wrong-answer", message).advise("correct the setting, or remove it")
     };

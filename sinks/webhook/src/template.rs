@@ -43,8 +43,8 @@ impl Template {
         let has_placeholder = after("{{").any(is_host_placeholder);
         if has_placeholder && escaping == Escaping::Header {
             return Err(wrong_template(format!(
-                "{setting} combines a secret or signature placeholder with a template or \
-                     another placeholder"
+                "{setting} combines a secret or signature placeholder with a template or another \
+                 placeholder"
             ))
             .advise(
                 "use it alone, or as `Bearer {{secret:NAME}}`. Only signatures can be listed, as \

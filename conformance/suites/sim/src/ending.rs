@@ -35,7 +35,8 @@ pub(crate) fn explain(state: &State, id: WorkerId) -> Result<(), String> {
         "history-lost" if state.profile.ledgers.is_some() => spent,
         "ledger" => matches!(error, SessionError::RetriesSpent { .. }),
         "history-lost" => {
-            let stalls = state.profile.on_history_loss == OnHistoryLoss::Stall;
+            let stalls = state.profile.ledgers.is_some()
+                || state.profile.spec.on_history_loss == Some(OnHistoryLoss::Stop);
             has(Mark::HistoryLost) && (stalls || spent)
         }
         "dead-letter" | "spill" => has(Mark::LettersFull),
@@ -47,7 +48,7 @@ pub(crate) fn explain(state: &State, id: WorkerId) -> Result<(), String> {
         "unknown-object" => has(Mark::SawNoObject),
         // Without a snapshot or a resync, a view that had ended cannot continue with another object.
         "object-replaced"
-            if state.profile.identity.refollow || state.profile.settings.schema.follows() =>
+            if state.profile.identity.refollow || state.profile.spec.schema.follows() =>
         {
             let reads_again = state.profile.identity.refollow || state.profile.ledgers.is_some();
             target.frontier == Some(CLOSED) && !reads_again
@@ -64,7 +65,7 @@ pub(crate) fn explain(state: &State, id: WorkerId) -> Result<(), String> {
         "canceled" => has(Mark::Canceled),
         "result-too-large" => has(Mark::TooLarge),
         "stream-poisoned" => {
-            has(Mark::Poisoned) && state.profile.settings.on_view_error == OnViewError::Stall
+            has(Mark::Poisoned) && state.profile.spec.on_view_error == OnViewError::Stall
         }
         "server-error" => has(Mark::InvalidId),
         "fenced" => target.writer.is_some_and(|writer| writer != id),

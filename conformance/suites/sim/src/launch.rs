@@ -151,7 +151,7 @@ pub(crate) fn start(sim: &Shared, target: TargetId) -> WorkerId {
     let pools = BudgetPools::default();
     upstream.budget = pools.share();
     let spec = options::spec(&sim.state().profile, &starting.config);
-    let memory = spec.settings().memory_budget;
+    let memory = spec.memory_budget;
     let competitor = budget::compete(sim.clone(), pools.share(), memory, dice.clone().fork());
     upstream.ledger = ledger::options(sim, id, target, dice);
     let connections = spec.peak_connections(&starting.config);

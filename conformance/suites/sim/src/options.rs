@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mz_sink_core::catalog::ObjectRef;
-use mz_sink_core::recovery::{Keyword, Settings, SinkSpec};
+use mz_sink_core::delivery::DeliveryMode;
+use mz_sink_core::recovery::SinkSpec;
 use mz_sink_core::session::{Notice, SessionConfig, ViewConfig};
 use mz_sink_core::types::Envelope;
 use mz_sink_core::types::Guarantee;
@@ -40,7 +41,6 @@ pub(crate) fn session(profile: &Profile, sink_id: &str) -> SessionConfig {
         netted: profile.netted,
         allow_short_retention: true,
         identity: profile.identity,
-        on_history_loss: profile.on_history_loss,
         on_key_violation: profile.on_key_violation,
         on_failure: profile.on_failure,
         commit_interval: profile.commit_interval,
@@ -66,14 +66,21 @@ pub(crate) fn session(profile: &Profile, sink_id: &str) -> SessionConfig {
 /// Resolves the settings as the host does.
 pub(crate) fn spec(profile: &Profile, config: &SessionConfig) -> SinkSpec {
     let objects = config.views.iter().map(|view| view.object.clone());
-    let settings = Settings {
-        objects: objects.map(ObjectRef::Named).collect(),
-        on_history_loss: config.on_history_loss,
-        retry_attempts: config.retry.attempts,
-        ..profile.settings.clone()
+    let schema = &profile.spec.schema;
+    let mode = if profile.is_leased() {
+        DeliveryMode::Leased {
+            shares_target: schema.shares_target(),
+        }
+    } else {
+        DeliveryMode::of(config.guarantee)
     };
-    let keywords = profile.pairs_rows.then_some(Keyword::PreviousRows);
-    SinkSpec::resolve(settings, config.guarantee, Vec::from_iter(keywords))
+    SinkSpec {
+        mode,
+        objects: objects.map(ObjectRef::Named).collect(),
+        retry_attempts: config.retry.attempts,
+        pairs_rows: profile.pairs_rows,
+        ..profile.spec.clone()
+    }
 }
 
 pub(crate) fn options(

@@ -4,8 +4,10 @@ use std::time::Duration;
 
 use mz_sink_core::budget::MemoryBudget;
 use mz_sink_core::catalog::IdentityPolicy;
+use mz_sink_core::delivery::DeliveryMode;
 use mz_sink_core::evolution::SchemaPolicy;
-use mz_sink_core::recovery::{Holds, Resync, Settings};
+use mz_sink_core::recovery::SinkSpec;
+
 use mz_sink_core::retry::RetryPolicy;
 use mz_sink_core::session::{KeyCheck, OnFailure, OnHistoryLoss, OnKeyViolation, OnViewError};
 use mz_sink_core::types::Envelope;
@@ -92,10 +94,9 @@ pub(crate) struct Profile {
     pub(crate) memory_bytes: usize,
     pub(crate) retry: RetryPolicy,
     pub(crate) identity: IdentityPolicy,
-    pub(crate) on_history_loss: OnHistoryLoss,
     pub(crate) on_key_violation: OnKeyViolation,
     pub(crate) on_failure: OnFailure,
-    pub(crate) settings: Settings,
+    pub(crate) spec: SinkSpec,
     pub(crate) shares_catalog: bool,
     /// Whether workers have a name watch, with which they resume after a command without a lookup.
     pub(crate) watches_names: bool,
@@ -118,6 +119,11 @@ pub(crate) const KINDS: u64 = 7;
 /// The maximum number of views in a run.
 pub(crate) const MAX_VIEWS: u64 = 3;
 
+/// A spec without settings. [`crate::options::spec`] adds the mode and the objects.
+fn plain_spec() -> SinkSpec {
+    SinkSpec::new(DeliveryMode::Convergent)
+}
+
 impl Profile {
     /// Draws the parameters for `seed`.
     pub(crate) fn draw(seed: u64) -> Self {
@@ -136,7 +142,7 @@ impl Profile {
         }
         if profile.ledgers.is_some() && dice.chance(400) {
             // Only a streamed resync compares buckets.
-            profile.settings.stream_above = Some(0);
+            profile.spec.stream_above = Some(0);
         }
         if profile.result_limit.is_some() && profile.fat_value == 0 && dice.chance(300) {
             // Ranges need several slices of several rows each.
@@ -248,10 +254,13 @@ impl Profile {
                 refollow: dice.chance(500),
                 ..IdentityPolicy::default()
             },
-            on_history_loss: if dice.chance(500) {
-                OnHistoryLoss::Resnapshot
-            } else {
-                OnHistoryLoss::Stall
+            spec: SinkSpec {
+                on_history_loss: Some(if dice.chance(500) {
+                    OnHistoryLoss::Resnapshot
+                } else {
+                    OnHistoryLoss::Stop
+                }),
+                ..plain_spec()
             },
             on_key_violation: if dice.chance(100) {
                 OnKeyViolation::Stall
@@ -265,7 +274,6 @@ impl Profile {
                 OnFailure::Stall
             },
             stored: kind == Kind::AtLeastOnce && dice.chance(600),
-            settings: Settings::default(),
             shares_catalog: false,
             watches_names: false,
             pairs_rows: false,
@@ -281,18 +289,18 @@ impl Profile {
     fn with_settings(mut self, dice: &mut Dice) -> Self {
         self.shares_catalog = dice.chance(300);
         if dice.chance(300) {
-            self.settings.key_check = KeyCheck::Watch;
+            self.spec.key_check = KeyCheck::Watch;
         }
         if dice.chance(600) {
-            self.settings.on_view_error = OnViewError::Wait;
+            self.spec.on_view_error = OnViewError::Wait;
         }
         // A server without RETAIN HISTORY.
         if dice.chance(300) {
             self.history = 1_000;
-            self.settings.holds = Holds::UpTo(Duration::from_secs(dice.pick(&[5, 60])));
+            self.spec.hold_limit = Some(Duration::from_secs(dice.pick(&[5, 60])));
             match self.kind {
-                Kind::Transactional => self.settings.resync = Resync::Auto,
-                Kind::Convergent => self.on_history_loss = OnHistoryLoss::Resnapshot,
+                Kind::Transactional => self.spec.on_history_loss = None,
+                Kind::Convergent => self.spec.on_history_loss = Some(OnHistoryLoss::Resnapshot),
                 Kind::AtLeastOnce => {}
             }
             // With the default budget, outages are retried for as long as history is held.
@@ -302,28 +310,28 @@ impl Profile {
             self.keeps_holds = dice.chance(150);
         }
         if self.keeps_holds {
-            self.settings.holds = Holds::UpTo(KEPT_HOLD_LIMIT);
+            self.spec.hold_limit = Some(KEPT_HOLD_LIMIT);
             let faults = [Fault::FellBehind, Fault::Retryable, Fault::KeyViolation];
             self.faults = faults.into_iter().fold(Faults::default(), Faults::with);
         }
         if dice.chance(350) {
             // Pieces need history that outlasts a reconnect.
             let has_history = self.history > 20_000
-                || matches!(self.settings.holds, Holds::UpTo(limit) if limit.as_secs() > 5);
+                || matches!(self.spec.hold_limit, Some(limit) if limit.as_secs() > 5);
             let result_limit = dice.pick(&[None, Some(3), Some(8)]);
             self.result_limit = if has_history { result_limit } else { None };
             if self.result_limit.is_some() {
                 // Each refused timestamp costs a dozen subscriptions.
                 self.steps = self.steps.min(80);
             }
-            self.settings.stream_above = dice.pick(&[None, Some(0), Some(0), Some(1 << 20)]);
+            self.spec.stream_above = dice.pick(&[None, Some(0), Some(0), Some(1 << 20)]);
             if has_history && self.seed.is_multiple_of(2) {
-                self.settings.memory_budget = Some(MemoryBudget::new(1024));
+                self.spec.memory_budget = Some(MemoryBudget::new(1024));
             }
         }
         // The judge expects a snapshot of each new object, which event sinks get only with `refollow`.
         if dice.chance(350) && (self.kind != Kind::AtLeastOnce || self.identity.refollow) {
-            self.settings.schema = SchemaPolicy::following();
+            self.spec.schema = SchemaPolicy::following();
             self.swaps_columns = true;
         }
         self
@@ -351,20 +359,19 @@ impl Profile {
         }
         // Each sliced snapshot would add thousands of points to the sweep.
         if upsert && quiet.result_limit.is_none() {
-            quiet.settings.schema = SchemaPolicy::following();
+            quiet.spec.schema = SchemaPolicy::following();
             // A deployment, its rollback, and another deployment right after that.
             quiet.swaps = &[5, 11, 12];
             quiet.swaps_columns = quiet.ledgers.is_none();
         }
-        quiet.settings.memory_budget = None;
+        quiet.spec.memory_budget = None;
         quiet.steps = 16;
         quiet.constant = 0;
         quiet.fat_value = 0;
         quiet.keeps_holds = false;
         if quiet.ledgers.is_none() {
-            quiet.settings.resync = Resync::Never;
-            quiet.on_history_loss = OnHistoryLoss::Resnapshot;
-            if quiet.settings.holds == Holds::Never || quiet.kind == Kind::AtLeastOnce {
+            quiet.spec.on_history_loss = Some(OnHistoryLoss::Resnapshot);
+            if quiet.spec.hold_limit.is_none() || quiet.kind == Kind::AtLeastOnce {
                 quiet.history = 3_600_000;
             }
         }

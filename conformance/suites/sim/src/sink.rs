@@ -182,14 +182,7 @@ impl ModelSink {
         point(&self.link.sim, self.link.worker, "pulled").await;
         // A leased sink that owns its target gets rows without clearing it only in a continued load.
         self.has_seen_snapshot |= !commit.info.snapshot_of.is_empty();
-        let is_shared = self
-            .link
-            .sim
-            .state()
-            .profile
-            .settings
-            .schema
-            .shares_target();
+        let is_shared = self.link.sim.state().profile.spec.schema.shares_target();
         let has_first_rows = commit.info.committed.is_none() && commit.info.rows > 0;
         if has_first_rows && !self.has_seen_snapshot && !is_shared {
             self.link.sim.state().count("a first snapshot continued");

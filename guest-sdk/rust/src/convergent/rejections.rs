@@ -91,8 +91,8 @@ impl Rejections {
         Err(Error::permanent(
             "all-rows-rejected",
             format!(
-                "the server rejected {} rows of the snapshot of view `{}` and accepted none. \
-                     The first is a dead letter: {}",
+                "the server rejected {} rows of the snapshot of view `{}` and accepted none. The \
+                 first is a dead letter: {}",
                 self.held.len(),
                 self.view,
                 self.held[0].message.trim_end_matches('.')

@@ -168,7 +168,7 @@ pub fn lost_source(
             ))
             .advise(
                 "restore the column, or change `sources`, naming those of other views as \
-             `view.column`, and run `mz-wasm-sink resnapshot`",
+                 `view.column`, and run `mz-wasm-sink resnapshot`",
             ),
         )
     })

@@ -1,7 +1,7 @@
 //! Computes embedding vectors from the text of rows, using a service with OpenAI's embeddings API.
 //!
 //! A [`Transform`] is the operator's setting, and an [`Embedder`] applies it to one view. A sink
-//! that implements [`StoresEmbeddings`] sees two more columns for each transform: the vector, and a
+//! that stores embeddings has two more columns for each transform: the vector, and a
 //! hash of its text by which a stored vector is recognised and reused.
 
 mod batch;
@@ -14,7 +14,6 @@ mod pipeline;
 mod protocol;
 mod queue;
 mod settings;
-mod sink;
 mod vectors;
 
 pub use batch::Extended;
@@ -22,8 +21,7 @@ pub use embedder::{Embedder, lost_source, with_columns};
 pub use outcome::{Embedded, Refusal};
 pub use pipeline::{VectorStore, embed_batch};
 pub use queue::{EmbeddingQueue, Event, check_service};
-pub use settings::{Element, Transform, check_secret_name};
-pub use sink::{StoresEmbeddings, WithEmbeddings, WithTransforms};
+pub use settings::{Element, Transform, check_secret_name, check_transforms};
 pub use vectors::Vectors;
 
 use crate::wording::invalid;

@@ -221,8 +221,8 @@ impl Embedder {
         };
         let error = match status {
             401 | 403 => Error::permanent("embeddings-unauthorized", message("")).advise(
-                "check the secret that `api_key_secret` names. For Azure, give it \
-                     `header = \"api-key\"` and `template = \"{}\"`",
+                "check the secret that `api_key_secret` names. For Azure, give it `header = \
+                 \"api-key\"` and `template = \"{}\"`",
             ),
             408 | 409 | 425 | 429 | 500.. => Error::Retryable(
                 Failure::new("embeddings-unavailable", message(""))

@@ -4,7 +4,8 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::invalid;
-use crate::Error;
+use crate::wording::check_names;
+use crate::{Error, Result, View};
 
 /// The precision of the stored numbers of a vector.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize, JsonSchema)]
@@ -91,6 +92,15 @@ pub fn check_secret_name(field: &str, name: &str) -> Result<(), Error> {
         return Err(invalid(format!(
             "`{field}` must be a secret's name, not the key itself: letters, digits, `_`, `-`, `.`"
         )));
+    }
+    Ok(())
+}
+
+/// Checks the setting `transforms` of a sink with these views.
+pub fn check_transforms(transforms: &[Transform], views: &[View]) -> Result {
+    for transform in transforms {
+        transform.check(None)?;
+        check_names("transforms.sources", &transform.sources, views)?;
     }
     Ok(())
 }

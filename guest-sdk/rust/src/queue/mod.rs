@@ -160,8 +160,8 @@ impl<H: Host, Q: Queue> Sink for QueueSink<H, Q> {
         {
             let message = format!("the view name {name:?} cannot be a message attribute");
             return Err(Error::permanent("invalid-config", message).advise(format!(
-                "give the view a `name` of at most {MAX_VIEW_NAME_BYTES} bytes without \
-                     control characters"
+                "give the view a `name` of at most {MAX_VIEW_NAME_BYTES} bytes without control \
+                 characters"
             )));
         }
         let sink = Self {

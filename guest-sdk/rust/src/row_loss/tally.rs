@@ -19,7 +19,7 @@ struct State {
     runs: BTreeMap<u64, usize>,
     /// The position after the last counted row.
     end: u64,
-    /// One bit for each position, which is set if the row was rejected.
+    /// A bitmap of the rejected rows, indexed by their positions in the batch.
     rejected: Vec<u64>,
 }
 

@@ -46,8 +46,8 @@ impl PolicyError {
                 .advise("use the form \"https://host\", with a port or a path where needed"),
             Self::Setting { field, reason } => reason.clone().after(format!("{field}: ")),
             Self::ShortSecret(value) => Message::new(format!(
-                "secrets.{value}: the value has fewer than {MIN_SECRET} bytes, and the host \
-                     masks it in responses, where a short string could occur by chance"
+                "secrets.{value}: the value has fewer than {MIN_SECRET} bytes, and the host masks \
+                 it in responses, where a short string could occur by chance"
             ))
             .advise("use a longer one"),
         }

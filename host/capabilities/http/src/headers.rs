@@ -110,8 +110,7 @@ pub(super) fn configured(name: &str) -> Result<HeaderName, Message> {
         .map_err(|_| format!("{name:?} is not a valid header name"))?;
     if is_of_host(&header) {
         return Err(Message::new(format!(
-            "the header {header} controls how a request is sent, so it cannot carry \
-                     other data"
+            "the header {header} controls how a request is sent, so it cannot carry other data"
         ))
         .advise("use a different header"));
     }

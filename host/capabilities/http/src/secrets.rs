@@ -83,8 +83,8 @@ impl Secret {
         let not_ascii = |of: &str| PolicyError::Setting {
             field: format!("secrets.{name}"),
             reason: Message::new(format!(
-                "{of} contains a non-ASCII character, which the host cannot reliably \
-                         mask in responses"
+                "{of} contains a non-ASCII character, which the host cannot reliably mask in \
+                 responses"
             ))
             .advise("use an ASCII secret"),
         };
@@ -109,7 +109,7 @@ impl Secret {
                 field: format!("secrets.{name}"),
                 reason: Message::new(
                     "the value or the template contains a character that is not allowed in a \
-                         header, such as a line break",
+                     header, such as a line break",
                 )
                 .advise("remove it, and any blank lines in the secret's file"),
             })?;

@@ -38,15 +38,15 @@ fn evaluate(name: &str, facts: &ServerFacts) -> Vec<Finding> {
         Level::Error,
         Message::new("the session is read-only").advise(
             "connect to the primary instead of a standby, or turn off \
-                 default_transaction_read_only",
+             default_transaction_read_only",
         ),
     );
     bad(
         facts.may_lose_commits,
         Level::Warning,
         Message::new(
-            "synchronous_commit is off, so a server crash can lose recent commits, which \
-                 stops the sink until it is restarted",
+            "synchronous_commit is off, so a server crash can lose recent commits, which stops \
+             the sink until it is restarted",
         )
         .advise("turn synchronous_commit on for the role"),
     );

@@ -96,8 +96,8 @@ fn eviction<'a>(infos: impl Iterator<Item = &'a str>) -> Option<Message> {
         .find(|policy| policy.starts_with("allkeys"))?;
     Some(
         Message::new(format!(
-            "maxmemory-policy is {policy}, so an evicted key stays missing until its row \
-                 changes, and an evicted stream loses its entries"
+            "maxmemory-policy is {policy}, so an evicted key stays missing until its row changes, \
+             and an evicted stream loses its entries"
         ))
         .advise("set it to noeviction, or to volatile-lru if the sink's keys do not expire"),
     )

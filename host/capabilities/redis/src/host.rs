@@ -165,7 +165,7 @@ impl RedisHost<'_> {
                     "the user may not run MULTI, so the commands ran without a transaction",
                 )
                 .advise("add +multi +exec to its ACL");
-                return Err(self.named(name, RedisError::OutcomeUnknown(message.into())));
+                return Err(self.named(name, RedisError::OutcomeUnknown(message)));
             }
             replies = reply::of_transaction(replies);
         }

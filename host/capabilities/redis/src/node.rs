@@ -218,8 +218,7 @@ async fn handshake(
 fn failure(error: &redis::RedisError) -> Message {
     match error.kind() {
         ErrorKind::AuthenticationFailed => Message::new("the login was refused").advise(
-            "check the user name and the password (password_secret, or percent-encoded in \
-                 the url)",
+            "check the user name and the password (password_secret, or percent-encoded in the url)",
         ),
         ErrorKind::Parse => Message::new("the server does not speak the Redis protocol")
             .advise("check the port in the url"),

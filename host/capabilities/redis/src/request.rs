@@ -73,8 +73,8 @@ impl Request {
         if bytes > allowed {
             return Err(RedisError::Limit(
                 Message::new(format!(
-                    "the request is {bytes} bytes, but capabilities.redis.{}.max_request \
-                         allows only {allowed}",
+                    "the request is {bytes} bytes, but capabilities.redis.{}.max_request allows \
+                     only {allowed}",
                     endpoint.name
                 ))
                 .advise("raise that limit"),

@@ -133,7 +133,7 @@ impl PostgresLedger {
                 why.after(format!("the ledger cannot be stored through {name}: "))
                     .advise(
                         "allow its role to create the tables mz_wasm_sink_ledgers and \
-                     mz_wasm_sink_ledger_pages, or to read and write them",
+                         mz_wasm_sink_ledger_pages, or to read and write them",
                     ),
             )
         };

@@ -1,5 +1,6 @@
 //! `mz-wasm-sink example-config`.
 
+use mz_sink_core::declaration::Condition;
 use mz_sink_runtime::scaffold::Scaffold;
 use mz_sink_runtime::{Builtin, Failure, fetch, load};
 
@@ -35,7 +36,7 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
     text += "\n# Settings in [sink]:\n";
     let schema: serde_json::Value =
         serde_json::from_str(&inspection.config_schema).unwrap_or_default();
-    if schema[mz_sink_core::typed::KEYWORD] == true {
+    if inspection.declaration.typed_values == Condition::Always {
         text = text.replacen("[source]\n", "[source]\ntyped_values = true\n", 1);
     }
     text.extend(

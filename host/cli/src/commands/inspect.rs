@@ -3,7 +3,7 @@
 use clap::Args;
 use mz_sink_http::HttpClient;
 use mz_sink_runtime::capabilities::CAPABILITIES;
-use mz_sink_runtime::checkpoints::is_leased;
+use mz_sink_runtime::spec::is_leased;
 use mz_sink_runtime::{Builtin, Failure, fetch, load};
 use mz_sink_sandbox::{Capability, Inspection, SinkComponent, describe_wasi};
 use mz_sink_supervisor::locate;

@@ -275,7 +275,7 @@ impl SinkFile {
         let wrong = |message: Message| own.invalid("component.image", message);
         if self.component.file.is_some() {
             let message = Message::new("conflicts with component.file").advise("keep one of them");
-            return Err(wrong(message.into()));
+            return Err(wrong(message));
         }
         let image = Image::parse(name).map_err(wrong)?;
         match registry::find(&tenant.registries, &image) {
@@ -318,7 +318,7 @@ impl SinkFile {
             let text =
                 Message::new("is missing or unusable: it must be a file in the tenant's directory")
                     .advise("put the component there, or name another file");
-            wrong(text.into())
+            wrong(text)
         })?;
         if about.len() > most {
             return Err(wrong(

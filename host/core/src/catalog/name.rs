@@ -6,7 +6,7 @@ use std::sync::Arc;
 use mz_sink_message::Message;
 
 use super::{CatalogError, LookUpResult, ResolvedObject, Table};
-use crate::declared::Declaration;
+use crate::declared::DeclaredColumns;
 use crate::statements::literals;
 use crate::view_identity::view_shard;
 
@@ -156,7 +156,7 @@ pub struct ObjectName {
     pub(super) needs_element_types: bool,
     /// The sink's declaration of the columns that it reads, if any. The lookup copies it into the
     /// resolved object.
-    pub(crate) declaration: Option<Arc<Declaration>>,
+    pub(crate) declaration: Option<Arc<DeclaredColumns>>,
     /// Whether the sink accepts the constant key. The lookup copies this too.
     pub(crate) takes_constant_key: bool,
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{CatalogError, Object, ObjectName, SINGLETON_KEY, Table};
-use crate::declared::Declaration;
+use crate::declared::DeclaredColumns;
 use crate::types::{CLOSED, Envelope, Frontier, View};
 
 /// The history retention of an object without `RETAIN HISTORY`. The same retention is assumed for
@@ -47,7 +47,7 @@ pub struct ResolvedObject {
     /// The catalog ids of the stored objects that a plain view or a query reads.
     pub(super) stored_inputs: Vec<String>,
     /// The columns that the sink reads, if it declares them.
-    declaration: Option<Arc<Declaration>>,
+    declaration: Option<Arc<DeclaredColumns>>,
     /// Whether the sink accepts the constant key.
     pub(super) takes_constant_key: bool,
 }

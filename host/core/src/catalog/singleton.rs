@@ -1,7 +1,7 @@
 //! Gives a view with at most one row a constant key, so that its row is one lasting record.
 //!
 //! Materialize proves the empty key for such a view, but `ENVELOPE UPSERT` and most targets need a
-//! column. For a sink that declares [`KEYWORD`], the host therefore selects a constant as one more
+//! column. For a sink that declares `mz:singleton-key`, the host therefore selects a constant as one more
 //! column. Any other sink gets one of the view's own columns as the key.
 //!
 //! A sink that has started keeps its key. Only an open sink can read the checkpoint that records it, so
@@ -19,9 +19,6 @@ use crate::view_identity::ViewIdentity;
 
 /// The name of the constant key column, whose value is 1.
 pub const SINGLETON_KEY: &str = "mz_singleton";
-
-/// The schema keyword with which a sink accepts the constant key.
-pub(crate) const KEYWORD: &str = "mz:singleton-key";
 
 /// Limits how often a sink is opened again for an error that has nothing to do with its keys.
 const MAX_SINGLE_ALTERNATIVES: usize = 8;

@@ -35,9 +35,7 @@ struct Transform {
 }
 
 impl Endpoints {
-    pub(super) fn new(schema: &Value, settings: &Value) -> Self {
-        let setting = schema["mz:embeddings"].as_str();
-        let entries = setting.and_then(|name| settings[name].as_array());
+    pub(super) fn new(entries: &[Value]) -> Self {
         let transform = |entry: &Value| {
             Some(Transform {
                 attribute: entry["attribute"].as_str()?.into(),
@@ -49,7 +47,7 @@ impl Endpoints {
                 endpoint: digest(&address(entry["endpoint"].as_str()?).into()),
             })
         };
-        let entries = entries.into_iter().flatten().take(MAX_TRANSFORMS);
+        let entries = entries.iter().take(MAX_TRANSFORMS);
         Self(entries.filter_map(transform).collect())
     }
 
@@ -103,10 +101,7 @@ mod tests {
 
     fn endpoints(endpoint: &str, model: &str) -> Endpoints {
         let transform = json!({ "attribute": "v", "endpoint": endpoint, "model": model });
-        Endpoints::new(
-            &json!({ "mz:embeddings": "t" }),
-            &json!({ "t": [transform] }),
-        )
+        Endpoints::new(json!([transform]).as_array().expect("a list"))
     }
 
     #[test]

@@ -9,41 +9,11 @@ use super::Checkpoint;
 use super::component::Component;
 use super::digest::{Digests, address, digest};
 use super::endpoints::Endpoints;
+use crate::declaration::{Affects, Declaration};
 use crate::view_identity::ViewIdentity;
-
-/// The maximum number of setting paths in `mz:stored-settings`. The paths come from an untrusted
-/// component, and are evaluated for every commit.
-const MAX_PATHS: usize = 64;
-const MAX_PATH_BYTES: usize = 128;
 
 /// The prefix that marks a key in [`Digests`] as the full name of a setting, rather than a path.
 pub(super) const FULL_NAME: &str = "=";
-
-/// The effect of changing a leased sink's setting, as its keyword `mz:affects` says.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Affects {
-    /// The setting locates the rows, so the new location is checked for other rows.
-    Target,
-    /// The setting changes the stored rows, so the same target needs a snapshot.
-    Rows,
-    Nothing,
-}
-
-impl Affects {
-    fn of_settings(schema: &Value) -> BTreeMap<String, Self> {
-        let settings = schema["properties"].as_object().into_iter().flatten();
-        let declared = |(name, setting): (&String, &Value)| {
-            let affects = match setting["mz:affects"].as_str()? {
-                "target" => Self::Target,
-                "rows" => Self::Rows,
-                "nothing" => Self::Nothing,
-                _ => return None,
-            };
-            Some((name.clone(), affects))
-        };
-        settings.filter_map(declared).collect()
-    }
-}
 
 /// The settings of a sink that affect its stored rows.
 #[derive(Clone, Default, PartialEq, Eq)]
@@ -79,22 +49,18 @@ impl std::fmt::Debug for StoredSettings {
 }
 
 impl StoredSettings {
-    pub(crate) fn new(schema: &Value, settings: &Value) -> Self {
-        let paths = |keyword: &str| {
-            let paths = schema[keyword].as_array().into_iter().flatten();
-            let paths = paths.filter_map(Value::as_str);
-            let paths = paths
-                .filter(|path| path.len() <= MAX_PATH_BYTES && !path.contains(char::is_control));
-            paths.take(MAX_PATHS).map(str::to_owned).collect()
-        };
+    pub(crate) fn new(declaration: &Declaration, settings: &Value) -> Self {
         let mut values = settings.as_object().cloned().unwrap_or_default();
-        values.retain(|name, value| schema["properties"][name]["default"] != *value);
+        values.retain(|name, value| declaration.default_of(name) != value);
+        let declared = declaration.settings.iter();
         Self {
-            paths: paths("mz:stored-settings"),
-            former_paths: paths("mz:former-stored-settings"),
+            paths: declaration.stored_settings.clone(),
+            former_paths: declaration.former_stored_settings.clone(),
             values: values.into(),
-            affects: Affects::of_settings(schema),
-            endpoints: Endpoints::new(schema, settings),
+            affects: declared
+                .filter_map(|(name, setting)| Some((name.clone(), setting.affects?)))
+                .collect(),
+            endpoints: Endpoints::new(declaration.embeddings_in(settings)),
             ..Self::default()
         }
     }
@@ -359,7 +325,10 @@ mod tests {
         ] {
             let schema = json!({ "properties": { "x": { "mz:affects": affects } } });
             let [before, after] = values.map(|value| {
-                let mut settings = StoredSettings::new(&schema, &json!({ "x": value }));
+                let mut settings = StoredSettings::new(
+                    &Declaration::parse(&schema.to_string()),
+                    &json!({ "x": value }),
+                );
                 settings.bind_to_target(BTreeMap::new());
                 settings
             });

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::value::RawValue;
 
-use super::{Declaration, DeclaredColumn, DeclaredView, KEYWORD};
+use super::{DeclaredColumn, DeclaredColumns, DeclaredView, KEYWORD};
 use crate::typed::Type;
 use crate::types::ColumnType;
 
@@ -20,7 +20,7 @@ const RANGES: [&str; 6] = [
     "tstzrange",
 ];
 
-impl Declaration {
+impl DeclaredColumns {
     /// Parses the column declaration in a sink's configuration schema. Returns `None` if the schema
     /// declares no columns.
     ///

@@ -3,8 +3,8 @@ use std::time::Duration;
 use super::*;
 use crate::types::Envelope;
 
-fn parse(columns: &str) -> Result<Declaration, String> {
-    let parsed = Declaration::parse(&format!(r#"{{"mz:columns": {columns}}}"#))?;
+fn parse(columns: &str) -> Result<DeclaredColumns, String> {
+    let parsed = DeclaredColumns::parse(&format!(r#"{{"mz:columns": {columns}}}"#))?;
     Ok(parsed.expect("a declaration"))
 }
 
@@ -86,7 +86,7 @@ fn each_view_needs_an_entry_of_its_own() {
 
 #[test]
 fn malformed_declarations_are_refused() {
-    assert_eq!(Declaration::parse("{}"), Ok(None));
+    assert_eq!(DeclaredColumns::parse("{}"), Ok(None));
     let deep = format!(r#"{{"a": "int{}"}}"#, "[]".repeat(100_000));
     for columns in [
         "true",

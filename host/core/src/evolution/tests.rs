@@ -91,7 +91,11 @@ fn the_constant_key_gives_way_wherever_the_sink_would_follow_its_object() {
         (FOLLOWS, "follow", "configuration-changed"),
     ] {
         let has = |word| case.split(' ').any(|other| other == word);
-        let mut policy = SchemaPolicy::declared(OnSchemaChange::Stop, schema, &json!({}));
+        let mut policy = SchemaPolicy::declared(
+            OnSchemaChange::Stop,
+            &Declaration::parse(schema),
+            &json!({}),
+        );
         if has("follow") {
             policy.on_change = OnSchemaChange::Follow;
         }
@@ -211,7 +215,11 @@ fn only_settings_of_the_view_count_and_an_upgrade_changes_none() {
         "properties": { "mode": { "default": "a" } },
     });
     let policy = |settings: &Value| {
-        SchemaPolicy::declared(OnSchemaChange::Follow, &schema.to_string(), settings)
+        SchemaPolicy::declared(
+            OnSchemaChange::Follow,
+            &Declaration::parse(&schema.to_string()),
+            settings,
+        )
     };
     for (settings, expected) in [
         (
@@ -248,7 +256,11 @@ fn only_settings_of_the_view_count_and_an_upgrade_changes_none() {
 #[test]
 fn a_component_that_stops_tracking_one_setting_still_notices_the_others() {
     let policy = |schema: Value, settings: Value| {
-        SchemaPolicy::declared(OnSchemaChange::Follow, &schema.to_string(), &settings)
+        SchemaPolicy::declared(
+            OnSchemaChange::Follow,
+            &Declaration::parse(&schema.to_string()),
+            &settings,
+        )
     };
     let stored = stored(&policy(
         json!({ "mz:stored-settings": ["a", "b"] }),
@@ -279,8 +291,11 @@ fn damaged_annotations_are_refused() {
 #[test]
 fn a_leased_sink_is_bound_to_the_settings_that_locate_its_target() {
     let policy = |schema: &Value, settings: &Value, database: &str| {
-        let mut policy =
-            SchemaPolicy::declared(OnSchemaChange::Stop, &schema.to_string(), settings);
+        let mut policy = SchemaPolicy::declared(
+            OnSchemaChange::Stop,
+            &Declaration::parse(&schema.to_string()),
+            settings,
+        );
         let connections = [("postgres.main.url".to_owned(), database.to_owned())];
         policy.settings.bind_to_target(connections.into());
         policy
@@ -318,7 +333,11 @@ fn a_leased_sink_is_bound_to_the_settings_that_locate_its_target() {
 #[test]
 fn switching_the_form_of_values_needs_a_requested_snapshot() {
     let policy = |schema, form| {
-        let mut policy = SchemaPolicy::declared(OnSchemaChange::Follow, schema, &json!({}));
+        let mut policy = SchemaPolicy::declared(
+            OnSchemaChange::Follow,
+            &Declaration::parse(schema),
+            &json!({}),
+        );
         policy.set_value_form(form);
         policy
     };
@@ -403,7 +422,11 @@ fn the_warning_names_only_columns_that_the_switch_would_change() {
         (None, false, None),
     ] {
         let schema = r#"{"mz:native-types":["array"]}"#;
-        let mut policy = SchemaPolicy::declared(OnSchemaChange::Stop, schema, &json!({}));
+        let mut policy = SchemaPolicy::declared(
+            OnSchemaChange::Stop,
+            &Declaration::parse(schema),
+            &json!({}),
+        );
         policy.set_value_form(ValueForm::resolve(setting, is_declared));
         let warning = policy.text_form_warning(&object);
         assert_eq!(warning.is_some(), expected.is_some(), "{setting:?}");

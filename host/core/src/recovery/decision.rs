@@ -1,6 +1,6 @@
 //! The single function that chooses how a view recovers, and the types of its inputs.
 
-use super::spec::{Keyword, SinkSpec, Strategy};
+use super::spec::SinkSpec;
 use crate::catalog::Change;
 use crate::session::config::{OnHistoryLoss, OnViewError};
 
@@ -59,10 +59,10 @@ pub fn decide(spec: &SinkSpec, cause: Cause, ledger: LedgerState, timing: Timing
     use Recovery::{Resume, Resync, Skip, Snapshot, Stop};
     let events = spec.sends_events();
     let resyncs = spec.resyncs();
-    let configured = match spec.settings.on_history_loss {
-        OnHistoryLoss::Stall => Stop,
-        OnHistoryLoss::Resnapshot => Snapshot,
-        OnHistoryLoss::SkipToNow => Skip,
+    let configured = match spec.on_history_loss {
+        None | Some(OnHistoryLoss::Resync | OnHistoryLoss::Stop) => Stop,
+        Some(OnHistoryLoss::Resnapshot) => Snapshot,
+        Some(OnHistoryLoss::SkipToNow) => Skip,
     };
     let resync = match ledger {
         // A keyed target cannot resync while the committed frontier is in the future: its existing
@@ -70,7 +70,7 @@ pub fn decide(spec: &SinkSpec, cause: Cause, ledger: LedgerState, timing: Timing
         // events never get future timestamps.
         LedgerState::Valid if resyncs && (events || timing == Timing::Past) => Resync,
         // In a shared target, a snapshot without the ledger would leave deleted rows behind.
-        LedgerState::Invalid if spec.settings.schema.shares_target() => configured,
+        LedgerState::Invalid if spec.schema.shares_target() => configured,
         _ if !events => Snapshot,
         LedgerState::Incomparable if resyncs => Stop,
         // For an event sink, a snapshot repeats every row and loses the deletes, so it is never
@@ -79,18 +79,18 @@ pub fn decide(spec: &SinkSpec, cause: Cause, ledger: LedgerState, timing: Timing
     };
     match cause {
         Cause::Nothing => Resume,
-        Cause::HistoryLost => match spec.strategy {
-            Strategy::Resync => resync,
-            Strategy::Snapshot => Snapshot,
-            _ => configured,
+        Cause::HistoryLost if spec.snapshots_by_default() => Snapshot,
+        Cause::HistoryLost => match spec.on_history_loss {
+            None | Some(OnHistoryLoss::Resync) => resync,
+            Some(_) => configured,
         },
-        Cause::ViewError if spec.settings.on_view_error == OnViewError::Stall => Stop,
+        Cause::ViewError if spec.on_view_error == OnViewError::Stall => Stop,
         // A view error must not lead to `Skip`: `skip-to-now` only permits losing changes that have
         // expired or never existed.
         Cause::ViewError if resyncs && resync != Skip => resync,
         // A keyed target can change its columns or stored settings only through a snapshot.
         Cause::Reshaped | Cause::Altered if !events => Snapshot,
-        Cause::Altered if !spec.declares(Keyword::StoresState) => Resume,
+        Cause::Altered if !spec.stores_state => Resume,
         Cause::Swapped | Cause::Reshaped | Cause::Altered if events && !resyncs => Resume,
         Cause::Swapped | Cause::Reshaped | Cause::Altered | Cause::Interrupted => resync,
         Cause::Rewound if events && resync == Resync => Resync,

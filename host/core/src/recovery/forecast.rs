@@ -1,7 +1,7 @@
 //! Derives the situation of a view from the checkpoint and the catalog.
 
 use super::decision::{Cause, LedgerState, Recovery, Timing, decide};
-use super::spec::{Keyword, SinkSpec};
+use super::spec::SinkSpec;
 use crate::catalog::{CatalogError, Change, Reconciled, ResolvedObject};
 use crate::checkpoint::{Checkpoint, Nonce, ViewIdentity};
 use crate::ledger::Layout;
@@ -74,7 +74,7 @@ impl<'a> Forecast<'a> {
     /// Determines what has happened to a view since the checkpoint `stored`. If the last change in
     /// `now` is a [`Change::Followed`], also updates that change to match the preferred recovery.
     pub(crate) fn classify(&self, stored: &Checkpoint, now: &mut Reconciled) -> Cause {
-        let schema = &self.spec.settings.schema;
+        let schema = &self.spec.schema;
         let annotations = stored.annotations();
         let then = stored.views.iter().find(|then| then.name == now.view.name);
         let mut cause = Cause::Nothing;
@@ -118,7 +118,7 @@ impl<'a> Forecast<'a> {
         let has_new_column = now.columns.iter().any(is_new);
         let then = Layout::recorded(then);
         let now = Layout::recorded(now);
-        let needs_all_columns = self.spec.declares(Keyword::StoresState);
+        let needs_all_columns = self.spec.stores_state;
         if now.has_whole_rows() && has_new_column {
             // The ledger's rows are converted, with NULL in the new columns.
             "sends every row again that has a value in a new column"
@@ -146,7 +146,7 @@ impl<'a> Forecast<'a> {
             component: String::new(),
             views: views.clone(),
         };
-        let settings = &spec.settings.schema.settings;
+        let settings = &spec.schema.settings;
         checkpoint.annotate(|annotations| *annotations = annotations.next(settings, &views));
         checkpoint
     }
@@ -178,14 +178,14 @@ impl<'a> Forecast<'a> {
     }
 
     fn predict(mut self, stored: &Checkpoint, found: &ResolvedObject, view: &View) -> Prediction {
-        let schema = &self.spec.settings.schema;
+        let schema = &self.spec.schema;
         let mut now = schema.reconcile(stored, &found.object, view.clone(), self.config)?;
         let mut cause = self.classify(stored, &mut now);
         let Some(from) = stored.frontier else {
             return Ok((cause, self.decide(Cause::Requested, 0), now.changes));
         };
         let envelope = self.config.envelope;
-        let is_paired = self.spec.declares(Keyword::PreviousRows);
+        let is_paired = self.spec.pairs_rows;
         if let Some(then) = stored.views.iter().find(|then| then.name == view.name)
             && self.ledger == LedgerState::Valid
             && !Layout::recorded(then).can_resync(&now.view, envelope, is_paired)

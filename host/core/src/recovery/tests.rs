@@ -1,4 +1,5 @@
 use super::*;
+use crate::delivery::DeliveryMode;
 use crate::evolution::SchemaPolicy;
 use crate::session::{OnHistoryLoss, OnViewError};
 use crate::types::Guarantee;
@@ -62,32 +63,25 @@ fn configurations() -> impl Iterator<Item = [&'static str; 3]> {
 }
 
 fn resolve([sink, setting, on_change]: [&str; 3], on_view_error: OnViewError) -> SinkSpec {
-    let mut settings = Settings {
-        on_view_error,
-        holds: Holds::Auto,
-        ..Settings::default()
+    let mut spec = SinkSpec::new(DeliveryMode::of(match sink {
+        "table" => Guarantee::Transactional,
+        "cache" | "index" => Guarantee::Convergent,
+        _ => Guarantee::AtLeastOnce,
+    }));
+    spec.is_volatile = sink == "cache";
+    spec.stores_state = sink == "state";
+    spec.on_view_error = on_view_error;
+    spec.on_history_loss = match setting {
+        "unset" => None,
+        "resync" => Some(OnHistoryLoss::Resync),
+        "resnapshot" => Some(OnHistoryLoss::Resnapshot),
+        "skip" => Some(OnHistoryLoss::SkipToNow),
+        _ => Some(OnHistoryLoss::Stop),
     };
-    match setting {
-        "unset" => settings.resync = Resync::Auto,
-        "resync" => settings.resync = Resync::Always,
-        "resnapshot" => settings.on_history_loss = OnHistoryLoss::Resnapshot,
-        "skip" => settings.on_history_loss = OnHistoryLoss::SkipToNow,
-        _ => {}
-    }
     if on_change == "follow" {
-        settings.schema = SchemaPolicy::following();
+        spec.schema = SchemaPolicy::following();
     }
-    let (guarantee, keywords) = match sink {
-        "table" => (Guarantee::Transactional, vec![Keyword::KeyViolations]),
-        "cache" => (Guarantee::Convergent, vec![Keyword::Volatile]),
-        "index" => (Guarantee::Convergent, vec![]),
-        "events" => (
-            Guarantee::AtLeastOnce,
-            vec![Keyword::Volatile, Keyword::PreviousRows],
-        ),
-        _ => (Guarantee::AtLeastOnce, vec![Keyword::StoresState]),
-    };
-    SinkSpec::resolve(settings, guarantee, keywords)
+    spec
 }
 
 #[test]

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{OnHistoryLoss, SessionError};
+use super::SessionError;
 use crate::batch::{BatchInfo, SinkError};
 use crate::budget::Demand;
 use crate::catalog::{Change, Frontiers, LookUpResult, Names, ObjectName, Table};
@@ -12,6 +12,7 @@ use crate::chunk::Chunk;
 use crate::duplicates::ResolvedViolations;
 use crate::hold::HoldTarget;
 use crate::ledger::{self, Gap};
+use crate::recovery::Recovery;
 use crate::release::{Segment, SegmentId, Start};
 use crate::server_error::ServerError;
 use crate::types::{Frontier, Timestamp, View};
@@ -337,8 +338,8 @@ pub enum Notice {
     HoldingHistory {
         /// The name of the Materialize object.
         object: String,
-        /// The recovery that applies if the history expires while the host is stopped.
-        policy: OnHistoryLoss,
+        /// How the view continues once its history is gone.
+        recovery: Recovery,
     },
     /// The subscription is alive, and nothing can change before the next scheduled refresh.
     AwaitingRefresh {
@@ -371,8 +372,8 @@ pub enum Notice {
     HistoryLost {
         /// The name of the Materialize object.
         object: String,
-        /// The recovery that the session applies.
-        policy: OnHistoryLoss,
+        /// How the view continues once its history is gone.
+        recovery: Recovery,
     },
     /// The history since the last commit is gone, so the sink gets a resync: the difference between
     /// the view and the ledger.

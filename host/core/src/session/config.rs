@@ -39,8 +39,6 @@ pub struct SessionConfig {
     pub allow_short_retention: bool,
     /// The changes to an object that the session accepts.
     pub identity: IdentityPolicy,
-    /// What to do when the history since the last commit is gone.
-    pub on_history_loss: OnHistoryLoss,
     /// What to do when several rows have the same key.
     pub on_key_violation: OnKeyViolation,
     /// What to do when all retries of a write have failed.
@@ -106,11 +104,13 @@ pub enum OnViewError {
 }
 
 /// What to do when the history since the last commit is gone.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "kebab-case")]
 pub enum OnHistoryLoss {
+    /// Send only the difference from what was delivered.
+    Resync,
     /// Stop, for an operator to decide.
-    #[default]
-    Stall,
+    Stop,
     /// Take a new snapshot of the object and replace its rows in the target.
     Resnapshot,
     /// Continue from now. The changes in between never reach the target.
@@ -161,7 +161,6 @@ impl SessionConfig {
             up_to: None,
             allow_short_retention: false,
             identity: IdentityPolicy::default(),
-            on_history_loss: OnHistoryLoss::default(),
             on_key_violation: OnKeyViolation::default(),
             on_failure: OnFailure::default(),
             commit_interval: Duration::ZERO,

@@ -66,7 +66,7 @@ impl Session {
                 self.must_reopen |= self.reopens_to_rewind;
             }
             Err(error)
-                if !self.spec.settings.schema.follows()
+                if !self.spec.schema.follows()
                     && !matches!(error, CatalogError::SchemaMismatch { .. }) =>
             {
                 return Err(error);
@@ -152,7 +152,7 @@ impl Session {
                 .map(|(found, configured)| (&found.object, configured.view))
                 .collect(),
         };
-        let admission = admit(stored, lookup, &self.spec.settings.schema, &self.config)?;
+        let admission = admit(stored, lookup, &self.spec.schema, &self.config)?;
         let mut current = admission.views;
         let is_superseded = self
             .writer
@@ -164,7 +164,7 @@ impl Session {
         // If the checkpoint records no Materialize release, the server may or may not format keys
         // differently now, which normally forces a snapshot. Exempt a leased sink from this
         // precaution: it may be unable to clear its target, and would then stop.
-        let component = &self.spec.settings.schema.settings.component;
+        let component = &self.spec.schema.settings.component;
         let is_exempt = recorded.is_none() && component.iter().any(|component| component.leased);
         let release = Origin::of(self.reader.objects()).release;
         let release = if self.writer.tracks_release() && !is_exempt {
@@ -175,7 +175,7 @@ impl Session {
         // A view that returns sends the deletes that it has missed. If the views share a collection,
         // those can hit rows that have moved to another view meanwhile.
         let returns = |view: &Reconciled| annotations.removed.contains(&view.view.name);
-        let is_leased = self.spec.settings.schema.leased_target().is_some();
+        let is_leased = self.spec.schema.leased_target().is_some();
         let has_late_deletes = is_leased && current.iter().any(returns);
         for view in &mut current {
             self.reader.forecast().classify(stored, view);
@@ -254,7 +254,7 @@ impl Session {
         let ids: Vec<_> = stored.views.iter().map(|view| view.id.clone()).collect();
         let objects = self.reader.objects();
         let is_known = |id: &String| objects.iter().any(|found| found.object.short_id() == id);
-        if !self.spec.settings.schema.follows() || ids.iter().all(is_known) {
+        if !self.spec.schema.follows() || ids.iter().all(is_known) {
             return false;
         }
         let read = (stored.generation, ids);

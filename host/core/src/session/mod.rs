@@ -85,7 +85,7 @@ use crate::decode::Fields;
 use crate::hold::ResumePoint;
 use crate::ledger::GapCause;
 use crate::planted::{self, Planted};
-use crate::recovery::{Settings, SinkSpec};
+use crate::recovery::SinkSpec;
 use crate::types::{Frontier, Timestamp};
 use context::RunContext;
 use event_context::Context;
@@ -148,7 +148,7 @@ impl Session {
     /// Creates a session that has not started. `seed` must differ between workers, because
     /// checkpoint nonces and retry jitter are derived from it.
     pub fn new(config: SessionConfig, seed: u64) -> Self {
-        let spec = SinkSpec::of(&config, Settings::default());
+        let spec = SinkSpec::of(&config);
         Self::with_spec(spec, config, RunContext::default(), seed)
     }
 
@@ -160,7 +160,7 @@ impl Session {
         seed: u64,
     ) -> Self {
         // Catalog lookups use the spec, so the object names in `config` only appear in messages.
-        for (view, object) in config.views.iter_mut().zip(&spec.settings.objects) {
+        for (view, object) in config.views.iter_mut().zip(&spec.objects) {
             view.object = object.label().into();
         }
         let spec = Arc::new(spec);

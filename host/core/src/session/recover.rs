@@ -3,7 +3,7 @@
 
 use super::command::Notice;
 use super::reader::first_resync_time;
-use super::{OnHistoryLoss, Session, SessionError};
+use super::{Session, SessionError};
 use crate::ledger::GapCause;
 use crate::recovery::{Cause, LedgerState, Recovery};
 use crate::types::{Envelope, Frontier};
@@ -50,8 +50,8 @@ impl Session {
                     skips = true;
                     self.reader.expired.remove(view);
                     self.writer.forget_resync(view);
-                    let policy = OnHistoryLoss::SkipToNow;
-                    Notice::HistoryLost { object, policy }
+                    let recovery = Recovery::Skip;
+                    Notice::HistoryLost { object, recovery }
                 }
             };
             self.cx.tell(notice);

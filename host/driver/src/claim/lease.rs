@@ -297,7 +297,7 @@ impl Claim {
     /// Records that this process has written `checkpoint`, once no earlier writer can send any more.
     fn record_holder(&mut self, epoch: u64, checkpoint: Option<&str>) {
         let is_recorded = self.holder.as_ref().is_some_and(|(own, _)| *own == epoch);
-        if self.mode.is_leased() || is_recorded || self.not_before > Instant::now() {
+        if self.is_leased || is_recorded || self.not_before > Instant::now() {
             return;
         }
         let holder = checkpoint.and_then(holder_of);
@@ -309,7 +309,7 @@ impl Claim {
     /// Whether the writer of `checkpoint` is known to have ended. A leased sink still waits for the
     /// requests that it has left behind.
     fn has_died(&self, checkpoint: &str) -> bool {
-        let state = if self.mode.is_leased() {
+        let state = if self.is_leased {
             None
         } else {
             self.hooks.state.as_ref()
@@ -321,7 +321,7 @@ impl Claim {
     /// Waits until no request from a previous writer or a failed attempt can still reach the target.
     pub(crate) async fn wait(&self) {
         if let Some(left) = self.not_before.checked_duration_since(Instant::now()) {
-            if self.mode.is_leased() {
+            if self.is_leased {
                 tracing::info!("waiting {left:.0?} for the previous lease to expire");
             }
             sleep_until(self.not_before).await;
@@ -390,7 +390,7 @@ impl Claim {
         // A single slow check may only mean that the process was frozen.
         let latency = earlier.min(self.latency);
         let margin = self.terms.validity / 4;
-        if !self.mode.is_leased() && latency > margin {
+        if !self.is_leased && latency > margin {
             let needed = Duration::from_secs((2 * latency).as_secs() + 1).min(MAX_EXTENSION);
             self.extension = self.extension.max(needed);
         }
@@ -423,7 +423,7 @@ impl Claim {
     ) -> Result<T, SinkError> {
         // The gate must stay closed until `call` is dropped, so it is declared first.
         let gate = GateGuard(self.hooks.gate.clone());
-        let is_leased = self.mode.is_leased();
+        let is_leased = self.is_leased;
         let mut call = pin!(call);
         let expiry = watch::Sender::new(lease.expiry);
         gate.set(Some(lease.expiry));

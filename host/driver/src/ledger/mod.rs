@@ -44,7 +44,7 @@ use mz_sink_core::batch::{Failure, SinkError};
 use mz_sink_core::delivery::DeliveryMode;
 use mz_sink_core::ledger::{self, Corrupt, Manifest, Mode, Plan, Report, Status, Table};
 use mz_sink_core::owner::Stamp;
-use mz_sink_core::recovery::{Keyword, SinkSpec};
+use mz_sink_core::recovery::SinkSpec;
 use mz_sink_core::session::{SessionConfig, Write};
 use mz_sink_core::types::{Envelope, Timestamp};
 use mz_sink_message::{Message, command};
@@ -183,9 +183,9 @@ impl Ledger {
         options: LedgerOptions,
         config: &SessionConfig,
         spec: &SinkSpec,
-        mode: DeliveryMode,
         seed: u64,
     ) -> Self {
+        let mode = spec.mode;
         let mut log = Log::new(options.store, seed, options.max_bytes);
         log.may_be_shared = options.may_be_shared;
         Self {
@@ -200,14 +200,14 @@ impl Ledger {
             sink_id: config.sink_id.clone(),
             envelope: config.envelope,
             mode,
-            pairs_rows: spec.declares(Keyword::PreviousRows),
-            never_deletes: spec.declares(Keyword::NeverDeletes),
+            pairs_rows: spec.pairs_rows,
+            never_deletes: spec.never_deletes,
             was_shared: false,
-            spares_other_rows: spec.settings().schema.spares_other_rows()
+            spares_other_rows: spec.schema.spares_other_rows()
                 && config.envelope == Envelope::Upsert,
             is_for_shared_tables: !spec.keeps_ledger(),
             leftovers: Vec::new(),
-            leased_target: spec.settings().schema.leased_target().map(str::to_owned),
+            leased_target: spec.schema.leased_target().map(str::to_owned),
             memory: config.memory_bytes,
             spill: config.spill_bytes,
             pending: None,

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use mz_sink_core::catalog::ResolvedObject;
-use mz_sink_core::recovery::{Keyword, SinkSpec};
+use mz_sink_core::recovery::SinkSpec;
 use mz_sink_core::session::context::{PriorRun, RunContext};
 
 use crate::budget::BudgetShare;
@@ -42,7 +42,7 @@ pub struct Services {
 
 impl Services {
     pub(super) fn context(&self, spec: &SinkSpec, progress: &Progress) -> RunContext {
-        let is_volatile = spec.declares(Keyword::Volatile);
+        let is_volatile = spec.is_volatile;
         let expects = progress.expects_checkpoint(is_volatile);
         RunContext {
             shares_catalog: self.catalog.is_some(),

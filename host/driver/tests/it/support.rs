@@ -8,7 +8,8 @@ use mz_sink_core::batch::{BatchRows, Failure, SinkError};
 use mz_sink_core::catalog::Table;
 use mz_sink_core::chunk::Value;
 use mz_sink_core::decode::Fields;
-use mz_sink_core::recovery::{Settings, SinkSpec};
+use mz_sink_core::delivery::DeliveryMode;
+use mz_sink_core::recovery::SinkSpec;
 use mz_sink_core::retry::RetryPolicy;
 use mz_sink_core::server_error::{ErrorKind, ServerError};
 use mz_sink_core::session::{Outcome, SessionConfig, ViewConfig};
@@ -369,7 +370,12 @@ impl World {
             shutdown,
             sink_threads: None,
         };
-        let spec = SinkSpec::of(&options.session, Settings::default());
+        let mut spec = SinkSpec::of(&options.session);
+        if spec.mode == DeliveryMode::Convergent && target.hooks().uses_store {
+            spec.mode = DeliveryMode::Leased {
+                shares_target: false,
+            };
+        }
         run([source, beside], target, options, spec, Default::default())
     }
 

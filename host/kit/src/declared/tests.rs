@@ -1,10 +1,10 @@
-use mz_sink_core::declared::Declaration;
+use mz_sink_core::declared::DeclaredColumns;
 
 use super::*;
 use crate::scenario::Step;
 
 fn table(columns: &str) -> DeclaredTable {
-    let declaration = Declaration::parse(&format!(r#"{{"mz:columns": {columns}}}"#));
+    let declaration = DeclaredColumns::parse(&format!(r#"{{"mz:columns": {columns}}}"#));
     let declaration = declaration.expect("valid").expect("a declaration");
     DeclaredTable::new("users".into(), &declaration.views[0], &["id".into()])
 }

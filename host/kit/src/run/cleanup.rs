@@ -30,7 +30,7 @@ impl<T: Target> Run<'_, T> {
         if is_retired
             && !is_cleaned
             && self.target.is_leased()
-            && !self.target.features().removes_target
+            && !self.target.facts().removes_target
             && let Some(view) = views.first()
         {
             let prefix = view.name.split_inclusive('x').next().unwrap_or(&view.name);

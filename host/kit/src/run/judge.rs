@@ -161,8 +161,8 @@ impl<T: Target> Run<'_, T> {
         let progress = VerifyProgress::default();
         // For any other sink, an extra row is one that it has failed to delete.
         let mut limits = VerifyLimits::default();
-        limits.shares_target = self.target.features().never_deletes;
-        limits.is_leased = self.target.features().never_deletes || self.target.features().seeds;
+        limits.shares_target = self.target.facts().never_deletes;
+        limits.is_leased = self.target.facts().never_deletes || self.target.facts().seeds;
         let verified = mz_sink_driver::verify(
             &mut feed,
             &mut side,
@@ -183,7 +183,7 @@ impl<T: Target> Run<'_, T> {
     /// Whether the sink has rejected rows that it should not.
     fn rejections(&self) -> Result<(), Problem> {
         // Only a sink that never deletes has a seeded record for every row.
-        let may_wait = self.target.features().seeds && !self.target.features().never_deletes;
+        let may_wait = self.target.facts().seeds && !self.target.facts().never_deletes;
         let is_of_sink = |entry: &Entry| match entry.category.as_str() {
             "key-violation" | UNEXPECTED_NULL => false,
             "awaits-record" => !may_wait,
@@ -220,8 +220,8 @@ impl<T: Target> Run<'_, T> {
                     "the target is in use: {what}. This run wrote nothing to it"
                 ))
                 .advise(
-                    "Give each run its own location, with {{run}} in a setting of [test.sink]. \
-                     Or let the test remove what a run has written: export `retirement`, or set \
+                    "Give each run its own location, with {{run}} in a setting of [test.sink]. Or \
+                     let the test remove what a run has written: export `retirement`, or set \
                      `test.clean`",
                 ),
             )

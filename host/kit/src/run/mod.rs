@@ -14,10 +14,11 @@ mod worker;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mz_sink_core::catalog::{IdentityPolicy, ObjectRef};
+use mz_sink_core::catalog::IdentityPolicy;
+use mz_sink_core::delivery::DeliveryMode;
 use mz_sink_core::evolution::OnSchemaChange;
 use mz_sink_core::other_rows::OtherRows;
-use mz_sink_core::recovery::{Keyword, Resync, Settings, SinkSpec};
+use mz_sink_core::recovery::SinkSpec;
 use mz_sink_core::retry::RetryPolicy;
 use mz_sink_core::session::{OnHistoryLoss, Outcome, SessionConfig, ViewConfig};
 use mz_sink_core::statements::identifier;
@@ -117,7 +118,6 @@ impl<'a, T: Target> Run<'a, T> {
                 refollow: !scenario.resyncs(),
                 ignore_new_columns: !scenario.changes_schema(),
             },
-            on_history_loss: OnHistoryLoss::Resnapshot,
             idle_commit_interval: Duration::ZERO,
             retry: RetryPolicy {
                 attempts: 8,
@@ -313,32 +313,33 @@ impl<'a, T: Target> Run<'a, T> {
     }
 
     fn spec(&self) -> SinkSpec {
-        let objects = self.config.views.iter().map(|view| view.object.clone());
-        let mut settings = Settings {
-            objects: objects.map(ObjectRef::Named).collect(),
-            on_history_loss: self.config.on_history_loss,
-            ..Settings::default()
+        let mut spec = SinkSpec {
+            on_history_loss: Some(OnHistoryLoss::Resnapshot),
+            pairs_rows: self.target.facts().pairs_rows,
+            ..SinkSpec::of(&self.config)
         };
         if self.scenario.changes_schema() {
-            settings.schema = self.target.schema_policy();
-            settings.schema.on_change = OnSchemaChange::Follow;
+            spec.schema = self.target.schema_policy();
+            spec.schema.on_change = OnSchemaChange::Follow;
         }
         if self.scenario.resyncs() {
-            settings.resync = Resync::Always;
-            settings.schema.on_change = OnSchemaChange::Follow;
+            spec.on_history_loss = Some(OnHistoryLoss::Resync);
+            spec.schema.on_change = OnSchemaChange::Follow;
         }
-        settings
-            .schema
+        spec.schema
             .set_value_form(self.target.schema_policy().value_form());
         let is_shared = self.scenario.is_shared || self.target.schema_policy().shares_target();
-        settings.schema.other_rows = Some(if is_shared {
+        spec.schema.other_rows = Some(if is_shared {
             OtherRows::Keep
         } else {
             OtherRows::Replace
         });
-        let features = self.target.features();
-        let keywords = features.pairs_rows.then_some(Keyword::PreviousRows);
-        SinkSpec::resolve(settings, self.config.guarantee, Vec::from_iter(keywords))
+        if self.target.is_leased() {
+            spec.mode = DeliveryMode::Leased {
+                shares_target: is_shared,
+            };
+        }
+        spec
     }
 
     /// Runs workers until everything is committed.

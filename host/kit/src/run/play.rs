@@ -36,6 +36,8 @@ pub(crate) struct Played {
     pub(crate) leftover: Option<Leftover>,
     /// Notes that are also reported from a run with faults.
     pub(crate) caveats: Vec<&'static str>,
+    /// Whether the sink has stopped the run for an acceptable reason.
+    pub(crate) was_stopped: bool,
     /// The exception that ended the run. Empty for recorded scenarios, whose rows are real.
     traceback: Vec<String>,
 }
@@ -103,6 +105,7 @@ pub(crate) async fn play<T: Target>(
         took: started.elapsed(),
         leftover,
         caveats,
+        was_stopped: false,
         traceback,
     }
 }

@@ -61,11 +61,11 @@ impl<T: Target> Run<'_, T> {
     pub(super) async fn seed(&mut self) -> Result<Seeded, Problem> {
         let mut seeded = Seeded::new();
         let mut input = Vec::new();
-        if !self.target.features().seeds {
+        if !self.target.facts().seeds {
             return Ok(seeded);
         }
         for (view, spec) in self.views().await?.into_iter().zip(&self.scenario.views) {
-            let keys = keys(self.scenario, spec, self.target.features().never_deletes);
+            let keys = keys(self.scenario, spec, self.target.facts().never_deletes);
             let records = keys.into_iter().map(|key| {
                 let names = spec.key.iter().map(|at| spec.columns[*at].name.clone());
                 let key = Value::from(Map::from_iter(names.zip(key.into_iter().map(Value::from))));

@@ -128,14 +128,16 @@ pub(super) fn advised_by_guest(line: &str) -> Option<Part> {
 
 /// Returns whether `text` has a command of this program, apart from the harmless [`MENTIONS`].
 pub(super) fn has_command(text: &str) -> bool {
-    text.split(PROGRAM).skip(1).any(|rest| {
-        let line = rest.split('`').next().unwrap_or(rest);
-        if line.len() < rest.len() && MENTIONS.contains(&line) {
+    text.match_indices(PROGRAM).any(|(start, _)| {
+        let rest = &text[start + PROGRAM.len()..];
+        let line = rest.split_once('`').map(|(line, _)| line);
+        if line.is_some_and(|line| MENTIONS.contains(&line)) {
             return false;
         }
         // The program's name also occurs in prose, and in the comments that sinks put on tables.
-        let word = line.split(' ').next().unwrap_or(line);
+        let is_code = start == 0 || text[..start].ends_with('`');
         let mut names = COMMANDS.iter().map(|(name, ..)| *name).chain(MENTIONS);
-        word.starts_with('-') || names.any(|name| name.split(' ').next() == Some(word))
+        let first_word = |name: &'static str| name.split(' ').next().unwrap_or(name);
+        is_code || rest.starts_with('-') || names.any(|name| rest.starts_with(first_word(name)))
     })
 }

@@ -23,8 +23,8 @@ fn a_message_is_split_into_summary_detail_and_help() {
         ),
         (
             Message::new(
-                "the required history is no longer available: could not find a valid timestamp for \
-                 the query; Constraints: lower: (Storage inputs: [u1])",
+                "the required history is no longer available: could not find a valid timestamp \
+                 for the query; Constraints: lower: (Storage inputs: [u1])",
             )
             .advise("Run `resnapshot`. It is safe"),
             "the required history is no longer available\ncould not find a valid timestamp for the \
@@ -70,8 +70,8 @@ fn nothing_in_a_problem_becomes_help_or_a_command() {
 fn each_assignment_of_a_list_names_its_table() {
     let parts = assign_all_in("secrets.k", &[("a", "1"), ("b", "2"), ("c", "3")]);
     let message = Message::new("it is missing").advise_parts(parts);
-    let expected = "it is missing; `a = 1`, `b = 2` and `c = 3` in [secrets.k]. Only the operator can \
-                    change secrets.k.a, secrets.k.b, secrets.k.c";
+    let expected = "it is missing; `a = 1`, `b = 2` and `c = 3` in [secrets.k]. Only the operator \
+                    can change secrets.k.a, secrets.k.b, secrets.k.c";
     assert_eq!(
         message.text(&Audience::of_named(Form::Tenant, "a/s")),
         expected

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use mz_sink_core::batch::SinkError;
-use mz_sink_core::declared::Declaration;
+use mz_sink_core::declared::DeclaredColumns;
 use mz_sink_core::json::RowWriter;
 use mz_sink_core::pairing;
 use mz_sink_core::types::{Envelope, View};
@@ -24,7 +24,7 @@ impl PluginSink {
     }
 
     /// Sets the declared columns, so that rows with an unexpected NULL are rejected.
-    pub fn set_declaration(&mut self, declaration: Arc<Declaration>, envelope: Envelope) {
+    pub fn set_declaration(&mut self, declaration: Arc<DeclaredColumns>, envelope: Envelope) {
         self.declaration = Some((declaration, envelope));
     }
 
@@ -36,8 +36,7 @@ impl PluginSink {
             Some(column) => Err(SinkError::Permanent(host_failure(
                 "reserved-column",
                 Message::new(format!(
-                    "the view {:?} has a column {column:?}, whose name is needed for \
-                             previous rows",
+                    "the view {:?} has a column {column:?}, whose name is needed for previous rows",
                     view.name
                 ))
                 .advise("rename it"),

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use mz_sink_core::chunk::Chunk;
-use mz_sink_core::declared::Declaration;
+use mz_sink_core::declared::DeclaredColumns;
 use mz_sink_core::types::{Envelope, Op, View};
 
 /// A column that the view allows to be NULL, and the sink does not.
@@ -23,7 +23,7 @@ struct RequiredColumn {
 pub(crate) struct RequiredColumns(Arc<[RequiredColumn]>);
 
 impl RequiredColumns {
-    pub(crate) fn new(declaration: &Declaration, envelope: Envelope, views: &[View]) -> Self {
+    pub(crate) fn new(declaration: &DeclaredColumns, envelope: Envelope, views: &[View]) -> Self {
         let columns = views.iter().zip(0..).flat_map(|(view, index)| {
             let positions = declaration.unproved_not_null(view).into_iter();
             positions.map(move |position| RequiredColumn {

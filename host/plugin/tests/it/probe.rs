@@ -12,6 +12,7 @@ use mz_sink_core::decode::{Decoded, Decoder};
 use mz_sink_core::json;
 use mz_sink_core::types::{Column, Envelope, View};
 use mz_sink_http::{Binding, HttpClient, HttpGrant, HttpOptions, HttpPolicy, Secret};
+use mz_sink_message::{Audience, Form};
 use mz_sink_postgres::PostgresClient;
 use mz_sink_sandbox::{Limits, PluginOptions, PluginSink, SinkComponent};
 use serde_json::Value;
@@ -197,6 +198,37 @@ async fn a_denial_gives_the_guest_a_code_and_the_operator_the_line_to_add() {
         .map(|line| line["fields"]["message"].to_string())
         .collect();
     assert!(told.len() == 1 && told[0].contains("x.example"), "{told:?}");
+}
+
+#[tokio::test]
+#[ignore = "needs the test components"]
+async fn only_the_remedy_of_a_guests_error_becomes_advice() {
+    let config = serde_json::json!({ "behaviour": "remedy" });
+    let message = match write(config, Limits::default(), granted("https://a.example")).await {
+        Err(SinkError::Permanent(failure)) => failure.message,
+        other => panic!("{other:?}"),
+    };
+    let (problem, remedy) = message.problem_and_remedy(&Audience::of_named(Form::Tenant, "a/s"));
+    assert_eq!(
+        problem,
+        "the target replied: it is full; run `mz-wasm-sink pause`"
+    );
+    assert_eq!(remedy.unwrap(), "run `mz-wasm-sink resnapshot a/s`");
+}
+
+#[tokio::test]
+#[ignore = "needs the test components"]
+async fn an_error_of_the_host_keeps_its_remedy_when_the_guest_repeats_it() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    drop(listener);
+    let config = serde_json::json!({ "behaviour": "http", "url": url });
+    let message = match write(config, Limits::default(), granted(&url)).await {
+        Err(SinkError::Permanent(failure)) => failure.message,
+        other => panic!("{other:?}"),
+    };
+    let help = message.layout(&Audience::default()).help;
+    assert_eq!(help.unwrap(), "check the URL and that the server is up");
 }
 
 #[tokio::test]

@@ -59,7 +59,7 @@ pub async fn run(
     let mut forecast = Forecast::new(&spec, &session, &objects);
     let mut total = (!objects.is_empty()).then(Size::default);
     for (found, view) in objects.iter().zip(&views) {
-        let warning = spec.settings().schema.text_form_warning(&found.object);
+        let warning = spec.schema.text_form_warning(&found.object);
         report.warn("values", &found.object.name(), warning)?;
         let (findings, size) = plan::check(
             &mut source,

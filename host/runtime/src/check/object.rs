@@ -65,13 +65,12 @@ pub fn view(
         .collect();
     let finding = (!nullable.is_empty()).then(|| {
         let text = Message::new(format!(
-            "{} can be NULL, which events and tables in PostgreSQL 15 or later can hold \
-                     in a key",
+            "{} can be NULL, which events and tables in PostgreSQL 15 or later can hold in a key",
             mz_sink_message::names::quoted(&nullable)
         ))
         .advise(
             "for another target, choose columns that are never NULL, or replace NULL with \
-                 COALESCE in the view",
+             COALESCE in the view",
         );
         Finding::new("key-nulls", &name, Level::Warning, text)
     });
@@ -84,7 +83,7 @@ pub fn check_key(spec: &SinkSpec, found: &ResolvedObject, key: &[String]) -> Fin
     let name = found.object.name();
     let columns = key.join(", ");
     let ok = |how| Finding::ok("key-proof", &name, format!("({columns}) is {how}"));
-    match spec.settings().key_check {
+    match spec.key_check {
         _ if found.proves(key) => ok("proved unique by Materialize"),
         _ if spec.watches_key(found, key) => Finding::ok("key-proof", &name, watched_key(key)),
         KeyCheck::Trust => ok("trusted to be unique"),
@@ -107,13 +106,13 @@ pub fn watched_key(key: &[String]) -> String {
 /// time.
 pub fn unproved_key(key: &[String]) -> Message {
     Message::new(format!(
-        "the key ({}) is not proved unique, and a temporary duplicate would silently \
-                 delete its row from the target",
+        "the key ({}) is not proved unique, and a temporary duplicate would silently delete its \
+         row from the target",
         key.join(", ")
     ))
     .advise_with(
-        "use GROUP BY or DISTINCT ON in the view, or set {} to detect duplicates, or \
-             \"trust\" if there can be none",
+        "use GROUP BY or DISTINCT ON in the view, or set {} to detect duplicates, or \"trust\" if \
+         there can be none",
         [assign("source.key_check", "\"watch\"")],
     )
 }

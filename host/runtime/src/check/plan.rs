@@ -6,7 +6,7 @@ use bytesize::ByteSize;
 use mz_sink_config::Config;
 use mz_sink_core::budget::{MemoryBudget, SnapshotPlan};
 use mz_sink_core::catalog::{CatalogError, Object};
-use mz_sink_core::recovery::{Forecast, Resync};
+use mz_sink_core::recovery::Forecast;
 use mz_sink_core::session::{SessionConfig, SessionError};
 use mz_sink_core::slice::ranges::{RangePlanner, Ranges};
 use mz_sink_core::slice::{self, Relation, Size};
@@ -43,7 +43,7 @@ pub(super) async fn check(
         let skipped = Finding::skipped(CHECK, &name, "disabled by a command-line option");
         return (vec![skipped], None);
     }
-    let budget = spec.settings().memory_budget.unwrap_or_default();
+    let budget = spec.memory_budget.unwrap_or_default();
     let unknown = |why| Finding::skipped(CHECK, &name, format!("its size is unknown: {why}"));
     let mut measured = None;
     let (finding, is_large) = match timeout(SCAN_TIMEOUT, measure(source, object)).await {
@@ -68,9 +68,8 @@ pub(super) async fn check(
         Err(_) => (unknown(abandon_query(source, session).await), true),
     };
     let mut findings = vec![finding];
-    let snapshots_by_default = spec.settings().resync == Resync::Auto && !spec.resyncs();
     if is_large
-        && snapshots_by_default
+        && spec.snapshots_by_default()
         && session.envelope == Envelope::Upsert
         && !object.has_own_timeline
     {
@@ -90,7 +89,7 @@ pub(crate) async fn is_large(source: &mut Materialize, object: &Object, config: 
         SessionConfig::new(String::new(), String::new(), Vec::new(), Envelope::Upsert);
     session.guarantee = Guarantee::Transactional;
     session.spill_bytes = config.buffer.spill;
-    let budget = config.source_settings().memory_budget;
+    let budget = Some(config.memory_budget());
     let is_sliced = |(size, limit)| SnapshotPlan::new(size, limit, budget, &session).slices > 1;
     !object.has_own_timeline
         && timeout(SCAN_TIMEOUT, measure(source, object))

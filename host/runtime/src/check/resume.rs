@@ -45,7 +45,7 @@ pub fn check_checkpoint(
         findings.push(bad(Level::Warning, text));
     }
     let names: Vec<_> = views.iter().map(|view| view.name.as_str()).collect();
-    match forecast.spec.settings().schema.removed(&found, &names) {
+    match forecast.spec.schema.removed(&found, &names) {
         Ok(removed) => findings.extend(removed.into_iter().map(|view| {
             let text = "it is no longer configured, so a run removes it from the sink";
             Finding::new("resume", &view.object, Level::Warning, text)
@@ -87,7 +87,7 @@ pub fn check_checkpoint(
         Some(frontier) if config.up_to.is_some_and(|up_to| up_to <= frontier) => {
             let text = Message::new(format!(
                 "committed up to {frontier}, and source.up_to is before that: a run ends \
-                         immediately"
+                 immediately"
             ))
             .advise("choose a later time, or remove it");
             bad(Level::Warning, text)

@@ -73,7 +73,7 @@ pub(super) async fn check(
         let mut found = match result {
             Ok(found) => found,
             Err(error) => {
-                let label = spec.settings().objects[at].label();
+                let label = spec.objects[at].label();
                 report.add(failed("object", label, &error.into()))?;
                 continue;
             }
@@ -137,7 +137,7 @@ fn declared_view(
     spec: &SinkSpec,
     report: &mut Report,
 ) -> Result<Option<View>, Failure> {
-    let Some(declaration) = &spec.settings().schema.columns else {
+    let Some(declaration) = &spec.schema.columns else {
         return Ok(Some(whole));
     };
     let name = found.object.name();
@@ -232,7 +232,7 @@ pub(super) async fn probe_subscriptions(
                     class: ErrorClass::StreamPoisoned,
                     error,
                     ..
-                } if forecast.spec.settings().on_view_error == OnViewError::Wait => unreadable(
+                } if forecast.spec.on_view_error == OnViewError::Wait => unreadable(
                     error
                         .to_message("the object produced an error: ")
                         .append_sentence(

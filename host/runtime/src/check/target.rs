@@ -43,10 +43,10 @@ pub(super) async fn check(
         Ok(_) => sink.sink.0.diagnose().await,
         Err(_) => Ok(Vec::new()),
     };
-    let is_leased = deployment.mode.is_leased();
+    let is_leased = deployment.mode().is_leased();
     let other_rows = match &opened {
         Ok(stored) if diagnosed.is_ok() => {
-            let policy = &forecast.spec.settings().schema;
+            let policy = &forecast.spec.schema;
             let stored = stored.as_deref();
             refusals(&mut sink, policy, views, stored, stored, false).await
         }
@@ -112,7 +112,7 @@ pub(super) async fn check(
     if let Some(found) = &found
         && let Err(error) = found
             .check_environment(forecast.objects[0].environment.as_deref())
-            .and_then(|()| admit(found, &forecast.spec.settings().schema))
+            .and_then(|()| admit(found, &forecast.spec.schema))
     {
         report.add(failed("checkpoint", "", &error.into()))?;
         return Ok(None);

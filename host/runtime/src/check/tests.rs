@@ -2,7 +2,7 @@ use std::time::Duration;
 
 use mz_sink_core::catalog::{Frontiers, IdentityPolicy, Object, ResolvedObject};
 use mz_sink_core::checkpoint::{Checkpoint, FORMAT};
-use mz_sink_core::recovery::{Forecast, Settings, SinkSpec};
+use mz_sink_core::recovery::{Forecast, SinkSpec};
 use mz_sink_core::session::OnHistoryLoss;
 use mz_sink_core::session::{SessionConfig, ViewConfig};
 use mz_sink_core::types::{CLOSED, Column, ColumnType, Envelope, Frontier, View};
@@ -65,7 +65,14 @@ fn stored(frontier: Option<Frontier>) -> String {
 
 /// Checks `stored`, and returns the most severe finding and the frontier from which a run resumes.
 fn worst(stored: Option<&str>, config: &SessionConfig) -> (Finding, Option<Frontier>) {
-    let spec = SinkSpec::of(config, Settings::default());
+    worst_for(SinkSpec::of(config), stored, config)
+}
+
+fn worst_for(
+    spec: SinkSpec,
+    stored: Option<&str>,
+    config: &SessionConfig,
+) -> (Finding, Option<Frontier>) {
     let objects = [ResolvedObject::new(object(), "TABLE".into())];
     let forecast = Forecast::new(&spec, config, &objects);
     let (findings, resumes) = check_checkpoint(&forecast, stored, &[view_of(&object())]);
@@ -99,11 +106,11 @@ fn a_run_resumes_only_from_what_can_still_be_read() {
 fn a_policy_makes_a_warning_of_an_error() {
     let lost = stored(Some(500));
     for policy in [OnHistoryLoss::Resnapshot, OnHistoryLoss::SkipToNow] {
-        let config = SessionConfig {
-            on_history_loss: policy,
-            ..config()
+        let spec = SinkSpec {
+            on_history_loss: Some(policy),
+            ..SinkSpec::of(&config())
         };
-        let (worst, resumes) = worst(Some(&lost), &config);
+        let (worst, resumes) = worst_for(spec, Some(&lost), &config());
         assert_eq!((worst.level, resumes), (Level::Warning, None), "{worst:?}");
     }
     let other = stored(Some(1_500_000)).replace("shard\":\"shard", "shard\":\"other");

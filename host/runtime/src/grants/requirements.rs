@@ -5,6 +5,7 @@ use std::sync::{Mutex, PoisonError};
 
 use mz_sink_builtins::Builtin;
 use mz_sink_config::parse_url;
+use mz_sink_core::declaration::Declaration;
 use mz_sink_message::Level;
 use mz_sink_sandbox::Inspection;
 use serde_json::Value;
@@ -38,7 +39,7 @@ pub(super) struct HttpAccess {
 pub(super) fn of(deployment: &Deployment) -> Vec<Requirement> {
     let inspection = &deployment.inspection;
     let settings = &deployment.config.sink;
-    let mut requirements = declared(&inspection.config_schema, settings);
+    let mut requirements = declared(&inspection.declaration, settings);
     if let Some(name) = builtin(inspection) {
         requirements.extend(of_builtin(name, settings));
     }
@@ -75,16 +76,15 @@ fn builtin(inspection: &Inspection) -> Option<&'static str> {
 }
 
 /// Returns a requirement for each top-level setting whose schema has the keyword `mz:grant`.
-pub(super) fn declared(schema: &str, settings: &Value) -> Vec<Requirement> {
-    let schema: Value = serde_json::from_str(schema).unwrap_or_default();
-    let properties = schema["properties"].as_object().into_iter().flatten();
+pub(super) fn declared(declaration: &Declaration, settings: &Value) -> Vec<Requirement> {
     let setting = |name: &str| {
-        let default = &schema["properties"][name]["default"];
-        settings[name].as_str().or(default.as_str())
+        settings[name]
+            .as_str()
+            .or(declaration.default_of(name).as_str())
     };
-    let requirements = properties.filter_map(|(name, property)| {
+    let requirements = declaration.settings.iter().filter_map(|(name, declared)| {
         let value = setting(name)?;
-        let grant = &property["mz:grant"];
+        let grant = declared.grant.as_ref()?;
         if grant.is_object() {
             return required(name, exact_request(grant, value, setting), Level::Error);
         }
@@ -127,11 +127,9 @@ fn exact_request<'a>(
 }
 
 /// Returns the imports that the schema does not list in `mz:optional-capabilities`.
-pub(super) fn imports(schema: &str, imports: &[String]) -> Vec<String> {
-    let schema: Value = serde_json::from_str(schema).unwrap_or_default();
-    let optional = schema["mz:optional-capabilities"].as_array();
+pub(super) fn imports(declaration: &Declaration, imports: &[String]) -> Vec<String> {
     let is_optional = |import: &String| {
-        let mut names = optional.into_iter().flatten().filter_map(Value::as_str);
+        let mut names = declaration.optional_capabilities.iter();
         names.any(|name| import.starts_with(&format!("materialize:sink/{name}@")))
     };
     let required = imports.iter().filter(|import| !is_optional(import));

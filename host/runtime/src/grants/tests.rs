@@ -4,6 +4,7 @@
 use std::path::Path;
 
 use super::*;
+use mz_sink_core::declaration::Declaration;
 
 fn config(settings: &str) -> Config {
     let text = format!(
@@ -84,7 +85,7 @@ fn any_component_can_declare_which_settings_need_a_grant() {
         let config = config(settings);
         summary(findings(
             &config,
-            requirements::declared(schema, &config.sink),
+            requirements::declared(&Declaration::parse(schema), &config.sink),
         ))
     };
     assert_eq!(check("url = 'https://b.test'; link = 'https://c.test'"), "");
@@ -104,7 +105,7 @@ fn a_component_can_declare_the_exact_request_for_a_setting() {
         ("name = 'y'; rule = 'undefined'", false),
     ] {
         let config = config(settings);
-        let requirements = requirements::declared(schema, &config.sink);
+        let requirements = requirements::declared(&Declaration::parse(schema), &config.sink);
         assert_eq!(requirements.len(), 1);
         let found = summary(findings(&config, requirements));
         assert_eq!(found.is_empty(), is_granted, "{settings}: {found}");

@@ -5,6 +5,7 @@
 //! or granted.
 
 use mz_sink_builtins::Protocol;
+use mz_sink_core::declaration::DESTINATION;
 use mz_sink_core::types::Guarantee;
 use mz_sink_http::HttpClient;
 use mz_sink_postgres::PostgresClient;
@@ -14,14 +15,11 @@ use serde_json::Value;
 
 use super::bad_flag;
 use crate::Failure;
-use crate::checkpoints::is_leased;
 use crate::escape::one_line;
-
-/// The schema keyword that marks the top-level setting to fill from `--to`.
-const KEYWORD: &str = "mz:to";
+use crate::spec::is_leased;
 
 #[derive(Default)]
-pub(super) struct Declaration {
+pub(super) struct TargetSetting {
     pub(super) name: String,
     /// The setting that `--to` fills: with the URL for HTTP, or with the connection's name for a
     /// database.
@@ -30,7 +28,7 @@ pub(super) struct Declaration {
     pub(super) sends_events: bool,
 }
 
-impl Declaration {
+impl TargetSetting {
     /// Reads the component's declarations. Returns an error if the component cannot write to a
     /// target with this protocol.
     pub(super) fn read(inspection: &Inspection, protocol: Protocol) -> Result<Self, Failure> {
@@ -71,14 +69,13 @@ pub(super) fn expected_protocol(inspection: &Inspection) -> Protocol {
 
 fn setting(inspection: &Inspection, protocol: Protocol) -> Result<Option<String>, Failure> {
     let schema: Value = serde_json::from_str(&inspection.config_schema).unwrap_or_default();
-    let properties = &schema["properties"];
+    let settings = &inspection.declaration.settings;
     let names = || {
-        let all = properties.as_object().into_iter().flatten();
-        all.map(|(name, _)| name.as_str())
-            .filter(|name| one_line(name) == *name)
+        let all = settings.keys().map(String::as_str);
+        all.filter(|name| one_line(name) == *name)
     };
     let grant = |name: &str| {
-        let grant = properties[name].get("mz:grant")?;
+        let grant = settings.get(name)?.grant.as_ref()?;
         Some(match grant.as_str() {
             Some("postgres") => Protocol::Postgres,
             Some("redis") => Protocol::Redis,
@@ -88,7 +85,7 @@ fn setting(inspection: &Inspection, protocol: Protocol) -> Result<Option<String>
     let named = |expected: &str| names().find(|name| *name == expected);
     let granted = names().find(|name| grant(name) == Some(protocol));
     let marked: Vec<_> = names()
-        .filter(|name| properties[*name][KEYWORD] == true)
+        .filter(|name| settings[*name].is_destination)
         .collect();
     let is_unspecified = names().next().is_none() && schema["additionalProperties"] != false;
     let found = match marked[..] {
@@ -98,7 +95,7 @@ fn setting(inspection: &Inspection, protocol: Protocol) -> Result<Option<String>
         [] => granted.or(named("connection")).or(named("url")),
         _ => {
             let problem = "the component marks several settings for --to";
-            let remedy = format!("keep one {KEYWORD} in its schema");
+            let remedy = format!("keep one {DESTINATION} in its schema");
             return Err(Failure::usage("component", problem).advise(remedy));
         }
     };

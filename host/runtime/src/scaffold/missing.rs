@@ -11,7 +11,7 @@ use super::declaration::{expected_protocol, imports};
 use super::draft::{Draft, inspect};
 use super::{Overrides, URL, variable};
 use crate::Failure;
-use crate::checkpoints::is_leased;
+use crate::spec::is_leased;
 
 /// Returns one error that lists all missing settings, if the file `path` lacks more than one.
 /// Returns `None` unless `field` is a missing setting or a table that contains one.

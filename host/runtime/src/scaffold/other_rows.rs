@@ -11,7 +11,7 @@ use crate::{Deployment, Failure};
 impl Configured {
     /// Sets `target.other_rows` to `keep` if the sink's checkpoint records that, unless a flag has set it.
     pub async fn protect_other_rows(&mut self, deployment: &Deployment) -> Result<(), Failure> {
-        if !deployment.mode.is_leased() || deployment.other_rows().is_some() {
+        if !deployment.mode().is_leased() || deployment.other_rows().is_some() {
             return Ok(());
         }
         let stored = stored_checkpoint(deployment).await;

@@ -1,5 +1,6 @@
 use std::net::IpAddr;
 
+use mz_sink_core::declaration::Declaration;
 use mz_sink_core::types::{Envelope, Guarantee};
 use serde_json::{Value as Json, json};
 
@@ -8,15 +9,17 @@ use super::*;
 const STORE: &str = "http://127.0.0.1:1/stores/a";
 
 fn component(import: &str, properties: Json) -> Inspection {
+    let config_schema =
+        json!({ "properties": properties, "additionalProperties": false, "mz:leased": true })
+            .to_string();
     Inspection {
         name: "my-sink".into(),
         version: "1".into(),
         guarantee: Guarantee::Convergent,
         envelope: Envelope::Upsert,
         netted: true,
-        config_schema:
-            json!({ "properties": properties, "additionalProperties": false, "mz:leased": true })
-                .to_string(),
+        declaration: Declaration::parse(&config_schema).into(),
+        config_schema,
         wit_version: "0.1.2".into(),
         digest: String::new(),
         size: 0,

@@ -3,13 +3,13 @@
 use mz_sink_config::{ComponentPlace, Config, Document};
 use mz_sink_core::checkpoint::Checkpoint;
 use mz_sink_core::owner::Claimed;
-use mz_sink_core::typed::{self, ValueForm};
+use mz_sink_core::typed::ValueForm;
 use mz_sink_driver::{Sink as _, Source as _, look_up, open_keeping_keys};
 use mz_sink_sandbox::Inspection;
 
 use super::names::PROBE_TIMEOUT;
 use super::{Configured, Request, bad_flag};
-use crate::{Deployment, Failure, previous_rows};
+use crate::{Deployment, Failure};
 
 impl Request<'_> {
     /// Returns whether `source.typed_values` is unset and the stored checkpoint records typed
@@ -20,7 +20,8 @@ impl Request<'_> {
         config: &Config,
         inspection: Option<&Inspection>,
     ) -> bool {
-        let is_supported = |inspection| previous_rows::declares(config, inspection, typed::KEYWORD);
+        let is_supported =
+            |inspection: &Inspection| inspection.declaration.typed_values.holds(&config.sink);
         if config.typed_values().is_some() || !inspection.is_none_or(is_supported) {
             return false;
         }

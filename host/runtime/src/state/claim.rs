@@ -51,7 +51,7 @@ impl State {
         facts.keeps_owner = matches!(opening.intent, Intent::Repair | Intent::Steer)
             && !(is_import || self.may_move.load(Ordering::Relaxed));
         if let Some(stored) = opening.stored {
-            let settings = &self.spec.settings().schema.settings;
+            let settings = &self.spec.schema.settings;
             if facts.claimed().is_some_and(|found| !found.awaits_snapshot) {
                 facts.changed_numbers = settings.changed_numbers(stored);
             }

@@ -65,7 +65,7 @@ pub(super) struct Configured {
 
 impl Configured {
     pub(super) fn of(config: &Config, home: &Home<'_>) -> Self {
-        let query = match config.source_settings().objects.first() {
+        let query = match config.source.objects().first() {
             Some(ObjectRef::Query(sql)) => Some(address::of_query(sql)),
             _ => None,
         };

@@ -44,7 +44,7 @@ use mz_sink_sandbox::Inspection;
 
 use crate::dead_letters::ownership;
 use crate::failure::Failure;
-use crate::{checkpoints, load};
+use crate::load;
 use decision::Verdict;
 use home::Home;
 use routing::Routes;
@@ -203,12 +203,18 @@ impl State {
         let sink = &mut selection.facts.sink;
         sink.component = Some(inspection.name.chars().take(MAX_NAME_CHARS).collect());
         sink.sends_events = inspection.guarantee == Guarantee::AtLeastOnce;
-        sink.has_typed_values = spec.settings().schema.value_form().is_typed();
-        sink.numbers = Some(spec.settings().schema.settings.numbers_digest());
-        sink.is_leased = checkpoints::is_leased(inspection);
+        sink.has_typed_values = spec.schema.value_form().is_typed();
+        sink.numbers = Some(spec.schema.settings.numbers_digest());
+        sink.is_leased = crate::spec::is_leased(inspection);
         sink.keeps_ledger = spec.keeps_ledger();
         let schema = serde_json::from_str(&inspection.config_schema).unwrap_or_default();
-        sink.routes = Routes::new(&config, &schema, sink.sends_events, sink.is_leased);
+        sink.routes = Routes::new(
+            &config,
+            &schema,
+            &inspection.declaration,
+            sink.sends_events,
+            sink.is_leased,
+        );
         Ok(Self {
             ledger_keys: Arc::new(Mutex::new(LedgerKeys {
                 own: config.sink_id.clone(),

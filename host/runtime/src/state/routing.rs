@@ -12,6 +12,7 @@ use std::collections::BTreeSet;
 
 use mz_sink_config::Config;
 use mz_sink_core::catalog::ObjectRef;
+use mz_sink_core::declaration::{Affects, Declaration};
 use mz_sink_core::evolution::address;
 use mz_sink_core::owner::{Routing, SettingDigests};
 use serde_json::{Value, json};
@@ -117,11 +118,13 @@ impl Routes {
     pub(super) fn new(
         config: &Config,
         schema: &Value,
+        declaration: &Declaration,
         sends_events: bool,
         is_leased: bool,
     ) -> Self {
         let rules = Rules {
             schema,
+            declaration,
             sends_events,
             is_leased,
         };
@@ -197,18 +200,18 @@ pub(super) fn filters_rows(setting: &str) -> bool {
 /// Classifies a component's settings by its schema and its delivery mode.
 struct Rules<'a> {
     schema: &'a Value,
+    declaration: &'a Declaration,
     sends_events: bool,
     is_leased: bool,
 }
 
 impl Rules<'_> {
-    fn affects(&self, name: &str) -> Option<&str> {
-        self.schema["properties"][name]["mz:affects"].as_str()
-    }
-
     /// Adds the digest of the top-level setting `name`, unless no part of `value` is a candidate.
     fn record(&self, name: &str, value: &Value, digests: &mut SettingDigests) {
-        let is_declared = matches!(self.affects(name), Some("target" | "rows"));
+        let is_declared = matches!(
+            self.declaration.affects(name),
+            Some(Affects::Target | Affects::Rows)
+        );
         let candidate = match value {
             Value::Number(_) | Value::Bool(_) if is_declared => Some(value.clone()),
             _ if is_declared => self.candidate("id", value),
@@ -259,16 +262,15 @@ impl Rules<'_> {
             return false;
         }
         // Admission refuses a changed stored setting until `resnapshot`, with a more precise error.
-        let stored = self.schema["mz:stored-settings"].as_array();
-        let paths = Vec::from_iter(stored.into_iter().flatten().filter_map(Value::as_str));
+        let paths = &self.declaration.stored_settings;
         if paths
             .iter()
             .any(|path| path.split('/').next() == Some(name))
         {
             return true;
         }
-        if let Some(affects) = self.affects(name) {
-            return affects == "nothing" || self.is_leased;
+        if let Some(affects) = self.declaration.affects(name) {
+            return affects == Affects::Nothing || self.is_leased;
         }
         let property = &self.schema["properties"][name];
         if !paths.is_empty() {

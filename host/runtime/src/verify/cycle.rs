@@ -26,7 +26,7 @@ use super::{Suspicions, TOO_LARGE, VerifyRequest, compare_views};
 use crate::deployment::{Accounting, Deployment, LoadedComponent};
 use crate::last_failure::now_ms;
 use crate::state::State;
-use crate::{Failure, checkpoints, dead_letters};
+use crate::{Failure, dead_letters};
 
 /// The minimum history margin for a repair. With less, a worker that pauses for the repair may be
 /// unable to resume.
@@ -215,7 +215,7 @@ impl Cycle {
             Unrepaired::AwaitsRefresh
         } else if must_wait {
             Unrepaired::AwaitsCommit
-        } else if checkpoints::is_leased(&self.loaded.1) && !has_no_missing_rows(after) {
+        } else if crate::spec::is_leased(&self.loaded.1) && !has_no_missing_rows(after) {
             Unrepaired::NotListed
         } else if after
             .iter()

@@ -165,7 +165,7 @@ pub(super) fn split_deletes(
     deployment: &Deployment,
     wrong: Vec<Entry>,
 ) -> (Vec<Entry>, Vec<Entry>) {
-    let is_deferred = deployment.mode.is_leased();
+    let is_deferred = deployment.mode().is_leased();
     wrong
         .into_iter()
         .partition(|entry| !is_deferred || entry.change.op == "put")

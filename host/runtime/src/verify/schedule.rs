@@ -50,7 +50,7 @@ const SPREAD: Duration = Duration::from_secs(600);
 
 /// Returns whether a worker compares its target after each start.
 pub(crate) fn checks_at_start(deployment: &Deployment) -> bool {
-    let by_default = deployment.mode.is_leased() && deployment.can_read_back();
+    let by_default = deployment.mode().is_leased() && deployment.can_read_back();
     deployment.config.verify.on_start.unwrap_or(by_default)
 }
 

@@ -10,7 +10,7 @@ use mz_sink_driver::Verified;
 use mz_sink_sandbox::Inspection;
 use tokio::time::{Instant, sleep_until};
 
-use crate::{Failure, checkpoints};
+use crate::Failure;
 
 /// The default settle time for leased sinks. Other sinks default to zero, because they store their
 /// checkpoint in the target and so need consistent reads anyway.
@@ -21,7 +21,7 @@ const MAX_SETTLE_TIME: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
 /// Returns how long a difference must persist before it is reported.
 pub(super) fn settle_time(config: &Config, inspection: &Inspection) -> Duration {
-    let default = checkpoints::is_leased(inspection).then_some(DEFAULT_FOR_LEASED);
+    let default = crate::spec::is_leased(inspection).then_some(DEFAULT_FOR_LEASED);
     config
         .verify
         .settle_time

@@ -117,8 +117,8 @@ impl Run<'_> {
     async fn run_sessions(&mut self, mut sink: DeployedSink) -> Result<Outcome, Failure> {
         let deployment = self.deployment;
         let config = &deployment.config;
-        let waits_for_object = self.once.is_none()
-            && (self.spec.settings().schema.follows() || config.source.refollow);
+        let waits_for_object =
+            self.once.is_none() && (self.spec.schema.follows() || config.source.refollow);
         let stale_watch = staleness::watch(deployment, self.progress.clone());
         let announcement = self
             .once
@@ -165,7 +165,7 @@ impl Run<'_> {
     fn notice_handler(&self) -> Box<dyn FnMut(&Notice) + Send> {
         let deployment = self.deployment;
         let sink_id = deployment.config.sink_id.clone();
-        let is_unverifiable = deployment.mode.is_leased() && !deployment.can_read_back();
+        let is_unverifiable = deployment.mode().is_leased() && !deployment.can_read_back();
         let mut log = notices::logger(sink_id.clone(), &self.spec, self.state.clone());
         let mut log_recovery = notices::recovery_logger(sink_id.clone(), self.progress);
         let dead_letters = self.dead_letters.clone();
@@ -375,7 +375,7 @@ fn log_start(worker: &Worker, state: &State) {
         ledger = (worker.deployment.spec().keeps_ledger())
             .then(|| tracing::field::display(state.ledger_location())),
         "{}",
-        describe_guarantee(worker.deployment.mode)
+        describe_guarantee(worker.deployment.mode())
     );
 }
 

@@ -53,8 +53,8 @@ impl SinkOperations {
             }
         } else if let Some(Value::String(message)) = result.get_mut("message") {
             message.push_str(
-                " Another pod runs this sink: if the sink or its update has failed, restart it with the \
-                 annotation sink.materialize.com/restart.",
+                " Another pod runs this sink: if the sink or its update has failed, restart it \
+                 with the annotation sink.materialize.com/restart.",
             );
         }
         Ok(result)

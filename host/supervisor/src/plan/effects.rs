@@ -9,7 +9,8 @@ use mz_sink_config::{Config, SourceView};
 use mz_sink_core::catalog::ObjectRef;
 use mz_sink_core::typed;
 use mz_sink_runtime::check;
-use mz_sink_runtime::deployment::{Deployment, LoadedComponent, schema_policy};
+use mz_sink_runtime::deployment::{Deployment, LoadedComponent};
+use mz_sink_runtime::spec;
 
 /// How long a plan waits for Materialize to describe a changed query. It ends before the default
 /// `connect_timeout`, so that a silent server shows as a timeout.
@@ -29,8 +30,8 @@ pub(super) async fn effects(
 ) -> Vec<String> {
     let (now, (_, current)) = old;
     let (new, (_, proposed)) = edited;
-    let before = schema_policy(now, current);
-    let after = schema_policy(new, proposed);
+    let before = spec::resolve(now, current).schema;
+    let after = spec::resolve(new, proposed).schema;
     let mut lines = Vec::new();
     if current.guarantee != proposed.guarantee {
         lines.push("the component has another guarantee: the sink stops until `resnapshot`".into());
@@ -45,8 +46,7 @@ pub(super) async fn effects(
         ));
     }
     let is_comparable = before.settings.paths_digest() == after.settings.paths_digest();
-    let is_query =
-        |config: &Config| matches!(config.source_settings().objects[..], [ObjectRef::Query(_)]);
+    let is_query = |config: &Config| matches!(config.source.objects()[..], [ObjectRef::Query(_)]);
     let is_edited = is_query(now) && is_query(new);
     let now = views(now);
     let new = views(new);

@@ -52,8 +52,7 @@ impl Document {
             return Ok(());
         }
         let message = format!(
-            "the documents were written with different `routing` or `rename` settings: \
-                 {stored}"
+            "the documents were written with different `routing` or `rename` settings: {stored}"
         );
         Err(Error::permanent("schema-conflict", message)
             .advise("Change them back, or run `mz-wasm-sink resnapshot`"))

@@ -423,7 +423,7 @@ fn a_server_that_is_something_else_is_told() {
         .open(&json!({}), &[view("v")])
         .err()
         .expect("an error");
-    assert!(matches!(&error, Error::Retryable(failure) if failure.message.contains("check `url`")));
+    assert!(matches!(&error, Error::Retryable(failure) if failure.text().contains("check `url`")));
 }
 
 /// Documents with another routing could neither be found nor deleted.

@@ -1,7 +1,6 @@
 //! Index templates whose pattern matches all indices of the sink.
 
-use mz_sink_guest::embeddings::StoresEmbeddings;
-use mz_sink_guest::{Context, Error, ReadBack, Sink};
+use mz_sink_guest::{Context, Diagnose, Error, ReadBack, Sink};
 use opensearch_sim::Fault;
 use opensearch_sink::OpenSearch;
 use serde_json::{Value, json};
@@ -34,7 +33,13 @@ pub(crate) fn check_with(search: &Search, mut config: Value) -> Result<String, E
         views: vec![view("v")],
     };
     let (mut sink, _) = OpenSearch::open(search.net.clone(), context)?;
-    Ok(sink.diagnose_target()?.concat())
+    let earlier = search.net.logged.borrow().len();
+    sink.diagnose()?;
+    let logged = search.net.logged.borrow_mut().split_off(earlier);
+    let findings = logged
+        .iter()
+        .filter_map(|line| line.split_once(" [(\"mz:finding\""));
+    Ok(findings.map(|(text, _)| text).collect())
 }
 
 /// Sends the request that a warning quotes.

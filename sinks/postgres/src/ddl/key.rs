@@ -174,15 +174,15 @@ impl Planner<'_> {
             }
             let copy = qualified(&self.config.schema, &format!("old_{}", self.table.name));
             let message = format!(
-                "the table {table} has rows without a value for the new key ({}), so the \
-                     sink cannot mark those that have left the view since its last commit. The \
-                     snapshot writes the others again",
+                "the table {table} has rows without a value for the new key ({}), so the sink \
+                 cannot mark those that have left the view since its last commit. The snapshot \
+                 writes the others again",
                 self.table.key_sql()
             );
             return Err(Error::permanent("ddl-refused", message).advise(format!(
-                "To move all these rows to another table, run CREATE TABLE {copy} AS WITH \
-                     moved AS (DELETE FROM {table} WHERE {sql} IS NULL{and_lacks_key} RETURNING \
-                     *) TABLE moved"
+                "To move all these rows to another table, run CREATE TABLE {copy} AS WITH moved \
+                 AS (DELETE FROM {table} WHERE {sql} IS NULL{and_lacks_key} RETURNING *) TABLE \
+                 moved"
             )));
         }
         let (reason, rows) = match marks {

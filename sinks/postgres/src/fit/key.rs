@@ -11,8 +11,8 @@ pub(super) fn check_key(table: &mut Table, found: &Relation) -> Result<(), Findi
     let is_interval = |key: &&Column| key.sql_type.trim_end_matches("[]") == "interval";
     if let Some(key) = table.key_columns().find(is_interval) {
         return Err(Finding::misfit(format!(
-            "the column {:?} cannot be in the key: two intervals such as 1 month and 30 days \
-                 are equal in PostgreSQL",
+            "the column {:?} cannot be in the key: two intervals such as 1 month and 30 days are \
+             equal in PostgreSQL",
             key.name
         ))
         .advise("Cast it to text in Materialize"));
@@ -20,8 +20,8 @@ pub(super) fn check_key(table: &mut Table, found: &Relation) -> Result<(), Findi
     let is_inexact = |column: &&catalog::Column| !column.is_exact && table.has_in_key(&column.name);
     if let Some(column) = found.columns.iter().find(is_inexact) {
         return Err(Finding::misfit(format!(
-            "the key column {:?} of the table {} has a nondeterministic collation, under \
-                 which different keys can be equal",
+            "the key column {:?} of the table {} has a nondeterministic collation, under which \
+             different keys can be equal",
             column.name, table.sql
         ))
         .advise("use a deterministic one, such as COLLATE \"C\""));
@@ -31,7 +31,7 @@ pub(super) fn check_key(table: &mut Table, found: &Relation) -> Result<(), Findi
     if let Some(index) = indexes.find(|index| is_key(table, index) && !index.is_exact) {
         return Err(Finding::misfit(format!(
             "the index {} on the key of the table {} has a nondeterministic collation, under \
-                 which different keys can be equal",
+             which different keys can be equal",
             index.sql, table.sql
         ))
         .advise("recreate it with a deterministic one, such as COLLATE \"C\""));
@@ -127,8 +127,7 @@ pub(super) fn partitioned_by_others(table: &Table, found: &Relation) -> Option<F
     }
     (!others.is_empty()).then(|| {
         Finding::misfit(format!(
-            "the table {} is partitioned, so it cannot have a unique constraint on exactly \
-                 ({})",
+            "the table {} is partitioned, so it cannot have a unique constraint on exactly ({})",
             table.sql,
             table.key_sql()
         ))

@@ -3,16 +3,15 @@
 //! A column can start or stop marking deletes only while all its values are NULL. Otherwise the user's
 //! values would mark rows as deleted, or marked rows would look like live ones.
 
-use mz_sink_guest::postgres::Postgres;
-use mz_sink_guest::{Error, Log, Result};
+use mz_sink_guest::{Error, Result};
 
 use crate::catalog::{Column, Relation};
 use crate::mark;
 use crate::names::quoted;
-use crate::sink::TableSink;
+use crate::sink::{Host, TableSink};
 use crate::table::Table;
 
-impl<H: Postgres + Log> TableSink<H> {
+impl<H: Host> TableSink<H> {
     /// Returns the first view whose table does not agree with `soft_delete_column`, with the statements
     /// that make it agree. Fails if any table cannot be made to agree.
     pub(crate) fn plan_soft_deletes(&self) -> Result<Option<(usize, Vec<String>)>> {
@@ -79,15 +78,15 @@ impl<H: Postgres + Log> TableSink<H> {
             return Ok(adopt);
         }
         let message = format!(
-            "the column {} of the table {} has values that the sink did not write, and they \
-                 would mark their rows as deleted",
+            "the column {} of the table {} has values that the sink did not write, and they would \
+             mark their rows as deleted",
             quoted(&column.name),
             table.sql
         );
         Err(Error::permanent("column-taken", message).advise(format!(
-            "To keep them, set another `soft_delete_column` in [sink]. To let the sink clear \
-                 them in the rows that the view has, take a snapshot with `mz-wasm-sink \
-                 resnapshot` if the sink has run before, and run {adopt}"
+            "To keep them, set another `soft_delete_column` in [sink]. To let the sink clear them \
+             in the rows that the view has, take a snapshot with `mz-wasm-sink resnapshot` if the \
+             sink has run before, and run {adopt}"
         )))
     }
 
@@ -99,8 +98,8 @@ impl<H: Postgres + Log> TableSink<H> {
         let name = quoted(&column.name);
         let purge = table.purge_sql(found, &format!("{name} IS NOT NULL"));
         let message = format!(
-            "the table {} has rows that are marked as deleted in the column {name}. They \
-                 exist nowhere else, and a snapshot or repair would now delete them",
+            "the table {} has rows that are marked as deleted in the column {name}. They exist \
+             nowhere else, and a snapshot or repair would now delete them",
             table.sql
         );
         Err(Error::permanent("marked-rows", message).advise(format!(

@@ -1,13 +1,13 @@
 //! Warns of the constraints of a table that do not go well with rows that are marked as deleted.
 
-use mz_sink_guest::postgres::{Postgres, Statement};
-use mz_sink_guest::{Log, Result};
+use mz_sink_guest::Result;
+use mz_sink_guest::postgres::Statement;
 use serde::Deserialize;
 
 use super::SoftDelete;
 use crate::catalog::{Action, Index, Relation};
 use crate::finding::Finding;
-use crate::sink::TableSink;
+use crate::sink::{Host, TableSink};
 use crate::table::Table;
 use crate::{fit, json};
 
@@ -102,7 +102,7 @@ impl FullIndex {
     }
 }
 
-impl<H: Postgres + Log> TableSink<H> {
+impl<H: Host> TableSink<H> {
     /// Warns of each constraint under which a marked row keeps a row of the view from taking its values.
     pub(crate) fn blocking_constraints(
         &self,
@@ -141,9 +141,9 @@ impl Table {
         let purge = self.purge_sql(found, &format!("{column} < now() - INTERVAL '1 year'"));
         Some(
             Finding::warning(format!(
-                "a purge of marked rows in the table {} would also delete or change the rows \
-                 that refer to them through the foreign keys {cascading:?}, even rows that are \
-                 still in their views",
+                "a purge of marked rows in the table {} would also delete or change the rows that \
+                 refer to them through the foreign keys {cascading:?}, even rows that are still \
+                 in their views",
                 self.sql
             ))
             .advise(format!(

@@ -230,7 +230,7 @@ fn a_schema_change_that_a_reader_blocks_names_the_table_and_asks_for_a_retry() {
             panic!("the reader does not block it");
         };
         assert!(
-            failure.message.contains(r#""public"."t" (lock timeout)"#),
+            failure.text().contains(r#""public"."t" (lock timeout)"#),
             "{failure:?}"
         );
         assert!(failure.retry_after_ms.is_some());

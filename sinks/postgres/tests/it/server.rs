@@ -109,8 +109,9 @@ fn keep(server: &Server, client: Client) {
 
 impl Log for Server {
     fn log(&self, level: Level, message: &str, fields: &[(&str, &str)]) {
+        let message = &*mz_sink_guest::testing::logged_text(message, fields);
         match *fields {
-            [("mz:finding", sql)] => {
+            [("mz:finding", sql), ..] => {
                 let text = message.into();
                 let sql = sql.into();
                 // The host also lists a finding only once.

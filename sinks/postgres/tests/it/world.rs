@@ -1,8 +1,7 @@
 //! A sink with a database of its own.
 
 use mz_sink_core::types as core;
-use mz_sink_guest::embeddings::{StoresEmbeddings, WithEmbeddings};
-use mz_sink_guest::{Context, Error, Info, Level, ReadBack, Sink};
+use mz_sink_guest::{Context, Diagnose, Error, Info, Level, ReadBack, Sink};
 use postgres_server::Database;
 use postgres_sink::TableSink;
 use serde_json::{Value, json};
@@ -14,7 +13,7 @@ use crate::server::{Finding, RUNTIME, Server};
 pub type Outcome<T = ()> = Result<T, Error>;
 
 /// The sink as the component has it.
-pub type Opened = WithEmbeddings<TableSink<Server>>;
+pub type Opened = TableSink<Server>;
 
 /// One sink and its database.
 pub struct World {
@@ -90,7 +89,7 @@ impl World {
         };
         self.server.findings.lock().unwrap().clear();
         let opened = TableSink::open(self.server.clone(), context);
-        let outcome = opened.and_then(|(mut sink, _)| sink.diagnose_target().map(drop));
+        let outcome = opened.and_then(|(mut sink, _)| sink.diagnose().map(drop));
         (
             outcome,
             std::mem::take(&mut self.server.findings.lock().unwrap()),
@@ -254,7 +253,7 @@ pub fn defaults() -> Value {
 /// The code and the text of a permanent error.
 pub fn permanent(outcome: Outcome) -> (String, String) {
     match outcome {
-        Err(Error::Permanent(failure)) => (failure.code, failure.message),
+        Err(Error::Permanent(failure)) => (failure.code.clone(), failure.text()),
         other => panic!("no permanent error: {other:?}"),
     }
 }

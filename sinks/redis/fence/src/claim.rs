@@ -19,7 +19,8 @@
 use std::collections::BTreeMap;
 
 use mz_sink_guest::redis::Redis;
-use mz_sink_guest::{Error, Level, Log, Result, wording::report_finding};
+use mz_sink_guest::wording::report_finding;
+use mz_sink_guest::{Error, Level, Log, Result};
 
 use crate::ownership::{ExpiryRule, Owner};
 use crate::pattern::Pattern;
@@ -255,8 +256,7 @@ impl<H: Redis + Log> Write<'_, H> {
                     format!("the Redis user cannot stop the sink `{id}` to take over its keys"),
                 )
                 .advise(format!(
-                    "retire that sink with --keep-data, or add `~{key} ~{key}:*` to the \
-                             user's ACL"
+                    "retire that sink with --keep-data, or add `~{key} ~{key}:*` to the user's ACL"
                 )));
             }
             if is_denied && peer.record.is_blind {
@@ -413,8 +413,8 @@ pub(crate) fn displaced(successor: &str) -> Error {
         format!("the sink `{successor}` has taken over keys of this sink"),
     )
     .advise(format!(
-        "retire this sink and run `verify --repair` for `{successor}`, or to return the \
-                 keys, stop and retire `{successor}`, and then run `mz-wasm-sink resnapshot`"
+        "retire this sink and run `verify --repair` for `{successor}`, or to return the keys, \
+         stop and retire `{successor}`, and then run `mz-wasm-sink resnapshot`"
     ))
 }
 

@@ -187,8 +187,8 @@ impl<H: Redis> Store<H> {
         match result {
             Err(error) if is_cross_slot(&error) => Err(Error::permanent(
                 "redis-cross-slot",
-                "the server replied with CROSSSLOT, so it assigns keys to slots in a way \
-                     that the sink does not support",
+                "the server replied with CROSSSLOT, so it assigns keys to slots in a way that the \
+                 sink does not support",
             )
             .advise("replace the database's custom hashing policy with the Redis or standard one")),
             Err(error) if is_out_of_memory(&error) => Err(Error::retryable(

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use mz_sink_guest::redis::{Command, Redis};
-use mz_sink_guest::{Error, Level, Log, Result, wording::log_failure, wording::warning};
+use mz_sink_guest::wording::{log_failure, warning};
+use mz_sink_guest::{Error, Level, Log, Result};
 
 use crate::peers::UNREADABLE;
 use crate::store::{Cursor, SCAN_COUNT, Store};

@@ -109,8 +109,8 @@ fn failed(trouble: Trouble, view: usize, place: &Place, advice: &str) -> Unsent 
         return unsent(trouble, view, place);
     };
     let message = format!(
-        "turbopuffer returned {} for namespace `{}`, even for a test document without row \
-             values: {}",
+        "turbopuffer returned {} for namespace `{}`, even for a test document without row values: \
+         {}",
         rejection.status,
         place.name,
         rejection.quoted()

@@ -197,18 +197,18 @@ impl<H: Http + Clock + Log> Writes<'_, H> {
         let mut failure = Failure::new(
             "all-rows-rejected",
             format!(
-                "turbopuffer rejected {} consecutive rows of view `{}`, so the cause may not \
-                     be in the rows. Their stored documents are unchanged, and the first row is \
-                     a dead letter",
+                "turbopuffer rejected {} consecutive rows of view `{}`, so the cause may not be \
+                 in the rows. Their stored documents are unchanged, and the first row is a dead \
+                 letter",
                 run.len(),
                 self.tables[view].view
             ),
         )
         .advise(format!(
-            "Run `mz-wasm-sink dlq show` for the server's message, fix the cause and \
-                     restart the sink. If the rows are at fault, correct or filter them in the \
-                     view and run `mz-wasm-sink resnapshot`. To replay dead letters that may \
-                     fail again, name at most {MAX_FINAL_RUN} at a time"
+            "Run `mz-wasm-sink dlq show` for the server's message, fix the cause and restart the \
+             sink. If the rows are at fault, correct or filter them in the view and run \
+             `mz-wasm-sink resnapshot`. To replay dead letters that may fail again, name at most \
+             {MAX_FINAL_RUN} at a time"
         ));
         if matches!(run[0].sent, Sent::Row { tombstone: None }) {
             failure = failure.advise(ACCEPT_ADVICE);
@@ -276,10 +276,14 @@ impl<H: Http + Clock + Log> Writes<'_, H> {
         };
         let message = format!(
             "turbopuffer rejected the tombstone of a deleted or rejected row of view `{}` in \
-                 namespace `{}`, {outcome}",
+             namespace `{}`, {outcome}",
             table.view, place.name
         );
-        Err(Error::permanent("tombstone-rejected", message).advise("Run `mz-wasm-sink dlq show` for the row, fix the cause and restart the sink, or run \
-             `mz-wasm-sink resnapshot` to load the view into a new namespace").into())
+        Err(Error::permanent("tombstone-rejected", message)
+            .advise(
+                "Run `mz-wasm-sink dlq show` for the row, fix the cause and restart the sink, or \
+                 run `mz-wasm-sink resnapshot` to load the view into a new namespace",
+            )
+            .into())
     }
 }

@@ -138,13 +138,13 @@ fn too_many(table: &Table) -> Error {
     Error::permanent(
         "too-many-namespaces",
         format!(
-            "view `{}` needs more than {MAX_NAMESPACES} namespaces, counting tenants whose \
-                 rows were deleted since its snapshot",
+            "view `{}` needs more than {MAX_NAMESPACES} namespaces, counting tenants whose rows \
+             were deleted since its snapshot",
             table.view
         ),
     )
     .advise(
         "Check the column in `namespace` or divide the tenants among several sinks, and run \
-             `mz-wasm-sink resnapshot`",
+         `mz-wasm-sink resnapshot`",
     )
 }

@@ -250,7 +250,7 @@ fn names_that_were_changed_by_hand_are_told() {
 /// The code and the message with which `open` fails.
 fn refused(host: &FakeHost) -> (String, String) {
     match open(host, json!({}), vec![keyed()]) {
-        Err(Error::Permanent(failure)) => (failure.code, failure.message),
+        Err(Error::Permanent(failure)) => (failure.code.clone(), failure.text()),
         Err(other) => panic!("{other:?}"),
         Ok(_) => panic!("it is open"),
     }

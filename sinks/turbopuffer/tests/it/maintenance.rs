@@ -202,7 +202,7 @@ fn graces_are_checked() {
         let host = FakeHost::default();
         let error = open(&host, extra, vec![keyed()]).err().expect("an error");
         assert!(
-            matches!(&error, Error::Permanent(f) if f.message.contains(field)),
+            matches!(&error, Error::Permanent(f) if f.text().contains(field)),
             "{error:?}"
         );
     }

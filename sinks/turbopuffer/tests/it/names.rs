@@ -115,7 +115,7 @@ fn a_name_that_is_taken_is_refused_with_the_rename_that_helps() {
         };
         assert_eq!(failure.code, "invalid-config");
         let advice = format!("{verb} `rename = {{ {} = \"another_name\" }}`", json!(key));
-        assert!(failure.message.ends_with(&advice), "{}", failure.message);
+        assert!(failure.text().ends_with(&advice), "{}", failure.text());
 
         let mut renames = renames;
         renames[key] = json!("another_name");

@@ -43,7 +43,7 @@ fn a_namespace_that_was_deleted_is_told_with_the_two_ways_to_start_again() {
     let failure = permanent(sink.write(&mut one_row(), Some("A"), "B"));
     assert_eq!(failure.code, "no-namespace");
     for text in ["`docs-g0`", "view `v`", "was deleted", START_AGAIN] {
-        assert!(failure.message.contains(text), "{}", failure.message);
+        assert!(failure.text().contains(text), "{}", failure.text());
     }
     host.finished();
 }
@@ -103,7 +103,7 @@ fn a_checkpoint_that_names_no_namespace_for_a_view_is_told_with_the_ways_to_star
     let (mut sink, _) = open(&host, json!({}), vec![keyed()]).unwrap();
     let failure = permanent(sink.write(&mut one_row(), Some("A"), "B"));
     assert_eq!(failure.code, "no-incarnation");
-    assert!(failure.message.contains(START_AGAIN), "{}", failure.message);
+    assert!(failure.text().contains(START_AGAIN), "{}", failure.text());
 }
 
 #[test]
@@ -115,9 +115,9 @@ fn stored_documents_with_other_types_are_told_with_the_servers_words_about_the_s
     let failure = permanent(sink.write(&mut one_row(), Some("A"), "B"));
     assert_eq!(failure.code, "schema-conflict");
     for text in ["`docs-g0`", "view `v`", "attribute 'x'", START_AGAIN] {
-        assert!(failure.message.contains(text), "{}", failure.message);
+        assert!(failure.text().contains(text), "{}", failure.text());
     }
-    assert!(!failure.message.contains("CANARY"));
+    assert!(!failure.text().contains("CANARY"));
     let (namespace, question) = host.requests().remove(1);
     assert_eq!(namespace, "docs-g0");
     assert_eq!(question["create_namespace"], false);
@@ -163,7 +163,7 @@ fn a_control_namespace_that_something_else_uses_is_told_with_the_setting() {
     for failure in [read, made, changed] {
         assert_eq!(failure.code, "schema-conflict");
         for text in ["`docs-control`", "turbopuffer returned 400", fix] {
-            assert!(failure.message.contains(text), "{}", failure.message);
+            assert!(failure.text().contains(text), "{}", failure.text());
         }
     }
 }

@@ -107,9 +107,9 @@ fn a_foreign_name_in_the_control_document_is_not_deleted() {
 fn diagnostics_name_the_missing_permission_and_create_nothing() {
     let world = World::new(json!({}));
     let (mut sink, _) = world.open(titled());
-    assert_eq!(sink.diagnose().unwrap(), [""; 0]);
+    assert_eq!(world.warnings(&mut sink), [""; 0]);
     forbid_listing(&world);
-    assert!(sink.diagnose().unwrap()[0].contains("lacks the list permission"));
+    assert!(world.warnings(&mut sink)[0].contains("lacks the list permission"));
     permit(&world, &[Permission::Read, Permission::List]);
     let error = sink.diagnose().unwrap_err().to_string();
     assert!(error.contains("lacks the write permission"), "{error}");

@@ -164,7 +164,7 @@ fn an_error_that_no_row_causes_stops_the_sink_and_is_shown() {
             };
             assert!(
                 failure
-                    .message
+                    .text()
                     .ends_with(&format!("“over quota at probe”. {FIX_THE_CAUSE}")),
                 "{failure}"
             );

@@ -220,7 +220,7 @@ fn each_failure_of_a_data_write_has_its_class_and_moves_no_checkpoint() {
             (code == "rate-limited").then_some(7000),
             "{shown}"
         );
-        assert!(failure.message.len() < 600 && !failure.message.contains('\0'));
+        assert!(failure.text().len() < 600 && !failure.text().contains('\0'));
         assert_eq!(host.requests().len(), 1, "{shown}");
     }
 }
@@ -291,7 +291,7 @@ fn the_hosts_text_of_a_denial_arrives_as_it_is() {
     let Err(Error::Permanent(failure)) = open(&host, json!({}), vec![titled()]).map(drop) else {
         panic!("not permanent");
     };
-    assert_eq!(failure.message, line);
+    assert_eq!(failure.text(), line);
 }
 
 #[test]

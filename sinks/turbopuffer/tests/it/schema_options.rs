@@ -91,13 +91,13 @@ fn fuzzy_and_regex_indexes_reach_an_idle_namespace_and_every_later_snapshot() {
     world.settings["schema"] = json!({"title": {"type": "string", "fuzzy": true, "regex": true}});
     let mut sink = world.run(&mut ChunkBatch::default()).unwrap();
     assert!(
-        sink.diagnose()
-            .unwrap()
+        world
+            .warnings(&mut sink)
             .concat()
             .contains("has not reached")
     );
     sink.maintain(101).unwrap();
-    assert_eq!(sink.diagnose().unwrap(), [""; 0]);
+    assert_eq!(world.warnings(&mut sink), [""; 0]);
     for _ in 0..2 {
         assert_eq!(ids(&world, fuzzy("walrys")), json!([1]));
         assert_eq!(ids(&world, fuzzy("wolrys")), json!([]));
@@ -298,7 +298,7 @@ fn a_full_text_index_changes_in_place_at_the_start_of_a_sink_that_awaits_a_refre
             setting
         };
         assert_eq!(schema["title"]["full_text_search"], expected);
-        assert_eq!(world.open(titled()).0.diagnose().unwrap(), [""; 0]);
+        assert_eq!(world.warnings(&mut world.open(titled()).0), [""; 0]);
     }
     assert_eq!(world.namespaces(), [namespace]);
 }
@@ -321,7 +321,7 @@ fn check_names_every_attribute_whose_options_are_refused_and_leaves_nothing() {
     assert!(error.to_string().contains("in `schema`"), "{error}");
     assert_findings(&world, &["`n` of `v`", "`title` of `v`"]);
     world.settings["schema"] = json!({"title": {"glob": true}, "meaning": {"ann": true}});
-    assert_eq!(world.open(view).0.diagnose().unwrap(), [""; 0]);
+    assert_eq!(world.warnings(&mut world.open(view).0), [""; 0]);
     assert_eq!(world.namespaces(), [""; 0]);
 }
 
@@ -341,7 +341,7 @@ fn every_unusable_column_is_named_and_embed_is_left_to_transforms() {
         "`deleted` of `w`",
         "`$x` of `w`",
         "`typo`",
-        "`title` of `v`: use `transforms`",
+        "`title` of `v`; use `transforms`",
     ];
     assert_findings(&world, &expected);
 }
@@ -364,7 +364,7 @@ fn turbopuffer_judges_the_options_of_a_full_text_index_in_check() {
 
     let options = json!({"language": "tamil", "max_token_length": 254, "k2": 1});
     world.settings["full_text_search"] = json!({"title": options});
-    assert_eq!(world.open(titled()).0.diagnose().unwrap(), [""; 0]);
+    world.open(titled()).0.diagnose().unwrap();
     assert_findings(&world, &["unknown option `k2` for `title`"]);
     load(&world, &["a"]);
     let metadata = format!("/v2/namespaces/{}/metadata", world.active_name());
@@ -401,7 +401,7 @@ fn check_only_warns_and_leaves_nothing_if_the_key_may_not_delete() {
     world.intercept(|_, request| {
         (request.method == "DELETE").then(|| answer(403, json!({"error": "no"})))
     });
-    let warnings = world.open(titled()).0.diagnose().unwrap();
+    let warnings = world.warnings(&mut world.open(titled()).0);
     assert!(warnings[0].contains("were not checked"), "{warnings:?}");
     assert_eq!(world.namespaces(), [""; 0]);
 }

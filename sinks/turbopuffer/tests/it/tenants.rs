@@ -140,7 +140,7 @@ fn record(world: &World) -> Rc<RefCell<Vec<String>>> {
 fn assert_stops<T>(result: Result<T, Error>, code: &str, advice: &str) {
     let result = result.map(drop);
     assert!(
-        matches!(&result, Err(Error::Permanent(it)) if it.code == code && it.message.contains(advice)),
+        matches!(&result, Err(Error::Permanent(it)) if it.code == code && it.text().contains(advice)),
         "{result:?}"
     );
 }

@@ -1,7 +1,7 @@
 //! Attributes of a view with typed values.
 
 use mz_sink_guest::testing::set_value_types;
-use mz_sink_guest::{ColumnType, Diagnose, ReadBack, Values, View};
+use mz_sink_guest::{ColumnType, ReadBack, Values, View};
 use serde_json::{Value, json};
 
 use crate::support::world::{World, as_snapshot, body, has_rows};
@@ -102,7 +102,7 @@ fn a_value_that_does_not_fit_is_rejected_and_hides_its_document() {
 #[test]
 fn only_narrower_types_are_reported() {
     let world = World::new(json!({}));
-    let warnings = |sql| world.open(typed_view(sql)).0.diagnose().unwrap();
+    let warnings = |sql| world.warnings(&mut world.open(typed_view(sql)).0);
     assert!(warnings("jsonb").is_empty());
     assert_eq!(
         warnings("numeric"),
@@ -120,7 +120,7 @@ fn narrowing_settings_are_reported() {
         (json!({"types": {"c": "uint"}}), "a negative value"),
     ] {
         let world = World::new(settings);
-        let warnings = world.open(typed_view("integer[]")).0.diagnose().unwrap();
+        let warnings = world.warnings(&mut world.open(typed_view("integer[]")).0);
         assert!(warnings[0].contains(expected), "{warnings:?}");
     }
 }

@@ -463,7 +463,7 @@ fn a_configuration_that_cannot_work_is_refused_with_the_fix() {
             panic!("accepted: {expected}");
         };
         assert_eq!(failure.code, "invalid-config");
-        assert!(failure.message.contains(expected), "{}", failure.message);
+        assert!(failure.text().contains(expected), "{}", failure.text());
     }
 }
 

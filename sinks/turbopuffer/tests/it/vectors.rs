@@ -293,8 +293,8 @@ fn a_service_that_fails_is_an_error_and_commits_nothing() {
             panic!("{error:?}");
         };
         assert_eq!(failure.code, code);
-        assert!(failure.message.contains(text), "{}", failure.message);
-        assert!(!failure.message.contains("canary"), "{}", failure.message);
+        assert!(failure.text().contains(text), "{}", failure.text());
+        assert!(!failure.text().contains("canary"), "{}", failure.text());
         assert_eq!(
             failure.retry_after_ms,
             (code == "embeddings-unavailable").then_some(700_000)
@@ -442,10 +442,6 @@ fn settings_that_cannot_be_are_refused() {
         let Error::Permanent(failure) = &error else {
             panic!("{error:?}")
         };
-        assert!(
-            failure.message.contains(text),
-            "{extra}: {}",
-            failure.message
-        );
+        assert!(failure.text().contains(text), "{extra}: {}", failure.text());
     }
 }

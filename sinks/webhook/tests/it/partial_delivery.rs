@@ -75,7 +75,7 @@ fn a_207_that_no_setting_explains_stops_the_sink_and_delivers_nothing() {
         };
         assert_eq!((&*failure.code, acknowledged), ("http-207", vec![]));
         for advice in ["sink.results", r#"sink.statuses = { 207 = "done" }"#] {
-            assert!(failure.message.contains(advice), "{failure:?}");
+            assert!(failure.text().contains(advice), "{failure:?}");
         }
     }
 }

@@ -50,7 +50,7 @@ async fn a_missing_password_says_where_to_set_it_and_is_not_tried_again() {
         let error = connect("u", "sslmode=disable", answer).await;
         assert_eq!(class(&error), ErrorClass::Fatal, "{error}");
         for place in ["materialize.password_env", "MATERIALIZE_URL"] {
-            assert!(error.message.contains(place), "{error}");
+            assert!(error.to_string().contains(place), "{error}");
         }
     }
 }
@@ -74,7 +74,7 @@ async fn what_the_two_sides_cannot_agree_on_is_not_tried_again() {
     ] {
         let error = connect("u:hunter2", query, answer).await;
         assert_eq!(class(&error), ErrorClass::Fatal, "{error}");
-        assert!(error.message.contains(says), "{error}");
+        assert!(error.to_string().contains(says), "{error}");
         assert!(!format!("{error:?}").contains("hunter2"));
     }
 }
@@ -133,6 +133,6 @@ async fn a_server_must_prove_that_it_knows_the_scram_password() {
     for (responses, says) in cases {
         let error = scram_with(responses).await;
         assert_eq!(class(&error), ErrorClass::Fatal, "{error}");
-        assert!(error.message.contains(says), "{error}");
+        assert!(error.to_string().contains(says), "{error}");
     }
 }

@@ -5,12 +5,13 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use mz_sink_core::admission::bind_component;
-use mz_sink_core::catalog::ObjectRef;
 use mz_sink_core::checkpoint::Checkpoint;
 use mz_sink_core::dead_letter::{Entry, Letters};
+use mz_sink_core::declaration::Declaration;
+use mz_sink_core::delivery::DeliveryMode;
 use mz_sink_core::evolution::{OnSchemaChange, SchemaPolicy};
 use mz_sink_core::other_rows::OtherRows;
-use mz_sink_core::recovery::{Keyword, Resync, Settings, SinkSpec};
+use mz_sink_core::recovery::SinkSpec;
 use mz_sink_core::session::{Outcome, SessionConfig, SessionError};
 use mz_sink_core::types::{Envelope, Guarantee};
 use mz_sink_driver::ledger::{LedgerOptions, MemoryLedger};
@@ -272,20 +273,26 @@ impl Deployment {
         // A leased sink learns to reject in a new version of its component.
         let digest = format!("sha256:0{}", u8::from(is_leased && rejects));
         let views = options::views(self.scenario.views());
-        let objects = views.iter().map(|view| view.object.clone());
-        let settings = Settings {
-            objects: objects.map(ObjectRef::Named).collect(),
-            resync: Resync::Auto,
-            schema,
-            ..Settings::default()
-        };
         let config = SessionConfig {
             guarantee,
             netted: is_leased,
             ..SessionConfig::new(SINK_ID.into(), digest, views, Envelope::Upsert)
         };
-        let keyword = (shape == Shape::TrackedEvents).then_some(Keyword::TracksProgress);
-        let spec = SinkSpec::resolve(settings, guarantee, Vec::from_iter(keyword));
+        let mode = if is_leased {
+            DeliveryMode::Leased {
+                shares_target: schema.shares_target(),
+            }
+        } else {
+            DeliveryMode::Events {
+                tracks_progress: shape == Shape::TrackedEvents,
+            }
+        };
+        let spec = SinkSpec {
+            mode,
+            on_history_loss: None,
+            schema,
+            ..SinkSpec::of(&config)
+        };
         let ledger = self.ledger.clone();
         sink.state = Some(Arc::new(ModelState {
             sink_id: SINK_ID.into(),
@@ -334,7 +341,11 @@ fn webhook_policy(rejects: bool) -> SchemaPolicy {
     static POLICIES: LazyLock<[SchemaPolicy; 2]> = LazyLock::new(|| {
         let statuses = json!({ "409": "reject", "422": "reject" });
         [json!({}), json!({ "statuses": statuses })].map(|settings| {
-            SchemaPolicy::declared(OnSchemaChange::Follow, WEBHOOK_SCHEMA, &settings)
+            SchemaPolicy::declared(
+                OnSchemaChange::Follow,
+                &Declaration::parse(WEBHOOK_SCHEMA),
+                &settings,
+            )
         })
     });
     POLICIES[usize::from(rejects)].clone()

@@ -20,7 +20,7 @@ pub(crate) enum Duplicates {
 
 impl Profile {
     pub(crate) fn duplicates(&self) -> Duplicates {
-        match (self.settings.key_check, self.settings.keeps_duplicated_keys) {
+        match (self.spec.key_check, self.spec.keeps_duplicated_keys) {
             (KeyCheck::Watch, true) if self.pairs_rows => Duplicates::First,
             (KeyCheck::Watch, true) => Duplicates::Replaced,
             (KeyCheck::Watch, false) => Duplicates::Deleted,
@@ -33,11 +33,11 @@ impl Profile {
             return;
         }
         self.faults = self.faults.with(Fault::KeyViolation);
-        self.settings.key_check = KeyCheck::Watch;
+        self.spec.key_check = KeyCheck::Watch;
         self.on_key_violation = OnKeyViolation::Reject;
         // The judge does not know which events a receiver has got before they were withheld.
         let has_rows = self.kind != Kind::AtLeastOnce && dice.chance(800);
-        self.settings.keeps_duplicated_keys = has_rows || self.pairs_rows;
+        self.spec.keeps_duplicated_keys = has_rows || self.pairs_rows;
         self.has_slow_lookups = !self.keeps_holds && dice.chance(300);
         self.reloads = self.fat_value == 0 && dice.chance(500);
         if self.reloads && self.result_limit.is_none() && dice.chance(400) {
@@ -48,7 +48,7 @@ impl Profile {
     }
 
     pub(super) fn draw_added_columns(&mut self, dice: &mut Dice) {
-        self.adds_columns = self.settings.schema.follows() && dice.chance(400);
+        self.adds_columns = self.spec.schema.follows() && dice.chance(400);
         if self.adds_columns && self.kind == Kind::AtLeastOnce && self.envelope == Envelope::Diff {
             // Another object would lack the column, and its rows could not be retracted.
             self.faults = self.faults.without(Fault::Swap).without(Fault::Drop);

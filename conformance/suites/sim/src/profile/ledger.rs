@@ -5,7 +5,7 @@ use std::time::Duration;
 use mz_sink_core::admission::bind_component;
 use mz_sink_core::evolution::SchemaPolicy;
 use mz_sink_core::other_rows::OtherRows;
-use mz_sink_core::recovery::{Holds, Resync, Settings};
+
 use mz_sink_core::session::{KeyCheck, OnFailure, OnHistoryLoss, OnViewError};
 use mz_sink_core::types::{Envelope, Guarantee};
 
@@ -69,12 +69,11 @@ impl Profile {
 
     pub(super) fn enable_ledger(&mut self, ledgers: Ledgers) {
         self.ledgers = Some(ledgers);
-        self.settings.resync = match self.kind {
-            Kind::Transactional => Resync::Always,
-            _ => Resync::Auto,
+        self.spec.on_history_loss = match self.kind {
+            Kind::Transactional => Some(OnHistoryLoss::Resync),
+            _ => None,
         };
-        self.settings.schema = SchemaPolicy::following();
-        self.on_history_loss = OnHistoryLoss::Stall;
+        self.spec.schema = SchemaPolicy::following();
         self.identity.refollow = false;
         self.keeps_holds = false;
         // Little enough for several passes over a ledger.
@@ -97,7 +96,7 @@ impl Profile {
     pub(super) fn lease(&mut self, dice: &mut Dice) {
         self.stored = true;
         self.netted = dice.chance(700);
-        let schema = &mut self.settings.schema;
+        let schema = &mut self.spec.schema;
         bind_component(schema, "model", Guarantee::Convergent, true);
         schema.settings.bind_to_target(Default::default());
         // A lease does not protect against late requests, and its checkpoint is not in the target.
@@ -122,7 +121,7 @@ impl Profile {
         run.stored = run.kind == Kind::AtLeastOnce;
         run.envelope = Envelope::Upsert;
         run.netted = !run.stored;
-        run.settings = Settings::default();
+        run.spec = super::plain_spec();
         run.shares_catalog = false;
         run.result_limit = None;
         // An event sink would mostly stop on the other machine.
@@ -157,9 +156,9 @@ impl Profile {
         self.constant = 0;
         if self.result_limit.is_none() && dice.chance(700) {
             self.history = dice.pick(&[1_000, 3_000]);
-            self.settings.holds = dice.pick(&[Holds::Never, Holds::UpTo(Duration::from_secs(60))]);
+            self.spec.hold_limit = dice.pick(&[None, Some(Duration::from_secs(60))]);
         }
-        self.settings.on_view_error = OnViewError::Wait;
+        self.spec.on_view_error = OnViewError::Wait;
         if dice.chance(400) {
             self.faults = random_subset(&FOCUSED, 850, dice);
             self.deadly = dice.pick(&[5, 20, 40]);
@@ -170,7 +169,7 @@ impl Profile {
         }
         if self.faults.has(Fault::KeyViolation) {
             // Unwatched duplicates make the target differ from the view, which a rebuild cannot know.
-            self.settings.key_check = KeyCheck::Watch;
+            self.spec.key_check = KeyCheck::Watch;
         }
         if !by_key {
             // Dead letters count as delivered, and the judge would expect their rows.

@@ -1,6 +1,5 @@
 //! Times the faults of a run, so that they hit workers that have made progress.
 
-use mz_sink_core::recovery::Holds;
 use mz_sink_core::types::Envelope;
 
 use super::ledger::FOCUSED;
@@ -17,7 +16,7 @@ impl Profile {
         self.interruption_rate = Some(700);
         // Lost history would cause another snapshot, which hides what the interrupted one has left.
         self.history = 3_600_000;
-        self.settings.holds = Holds::Never;
+        self.spec.hold_limit = None;
         match (self.ledgers, self.envelope) {
             (None, Envelope::Diff) => self.repeat_first_snapshot(),
             (Some(_), envelope) if envelope == Envelope::Upsert || !self.adds_columns => {
@@ -39,7 +38,7 @@ impl Profile {
         self.constant = 0;
         self.past_read_rate = 900;
         self.result_limit = None;
-        self.settings.memory_budget = None;
+        self.spec.memory_budget = None;
         // With few keys, a change often has the same key and position as a snapshot's row.
         self.keys = 2;
     }

@@ -12,7 +12,7 @@ impl Link {
     pub(super) async fn overwrite(&mut self, commit: Commit, changes: Vec<Change>) -> Answer<()> {
         let upper = commit.info.upper;
         for &view in &commit.info.snapshot_of {
-            if self.sim.state().profile.settings.schema.shares_target() {
+            if self.sim.state().profile.spec.schema.shares_target() {
                 self.sim.broken("a shared target is cleared".into());
             }
             self.request(upper, move |target| {

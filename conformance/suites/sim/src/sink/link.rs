@@ -158,7 +158,7 @@ pub(super) fn replace(sim: &Shared, target: TargetId, worker: WorkerId, commit: 
         let mut state = sim.state();
         let state = &mut *state;
         let target = &mut state.targets[target];
-        let clears = state.profile.is_leased() && !state.profile.settings.schema.shares_target();
+        let clears = state.profile.is_leased() && !state.profile.spec.schema.shares_target();
         if clears && sim.has_bug(ModelBug::ClearAtAnnouncement) {
             target.clear_announced(&commit.next);
         }

@@ -45,7 +45,7 @@ pub(crate) fn rule(
         let reason =
             Message::new("is in grants.http, so the sink could obtain the credentials itself")
                 .advise("remove that grant, which the identity does not need");
-        return Err(invalid(("identity.url", reason.into())));
+        return Err(invalid(("identity.url", reason)));
     }
     let placeholder = provider::placeholder(&settings.cloud).map_err(invalid)?;
     let cache = if config.is_emulated() {

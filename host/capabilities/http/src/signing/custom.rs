@@ -91,16 +91,16 @@ impl HmacSha256 {
         let is_sent = timestamp_header.is_some() || template.count(InHeader::Timestamp) > 0;
         if is_sent != (message.count(InMessage::Timestamp) > 0) {
             let reason = Message::new(
-                "must have {timestamp} exactly if the request has it, in timestamp_header or \
-                     in template",
+                "must have {timestamp} exactly if the request has it, in timestamp_header or in \
+                 template",
             )
             .advise("otherwise the server cannot check it");
-            return Err(("message", reason.into()));
+            return Err(("message", reason));
         }
         let header = name("header", &settings.header)?;
         if timestamp_header.as_ref() == Some(&header) {
             let reason = Message::new("is the header for the signature").advise("name another one");
-            return Err(("timestamp_header", reason.into()));
+            return Err(("timestamp_header", reason));
         }
         Ok(Self {
             key: Key::new(HMAC_SHA256, settings.secret.as_bytes()),

@@ -274,8 +274,8 @@ impl SigningRules {
             remedy.extend(assign_all_in(&format!("signing.{table}"), &settings));
             let problem = format!("there is no signing rule {shown:?} for this sink");
             return denied(Message::new(problem).advise_parts(remedy).append(
-                ", or use an identity instead of the secret. For a tenant, the operator adds it to \
-                 the tenant's file",
+                ", or use an identity instead of the secret. For a tenant, the operator adds it \
+                 to the tenant's file",
             ));
         };
         if !rule.hosts.cover(url) {
@@ -293,8 +293,8 @@ impl SigningRules {
         if (header, text) != (wanted, placeholder.as_str()) {
             return denied(
                 format!(
-                    "a sink must request a signature by the rule {shown:?} with exactly the header \
-                 `{wanted}: {placeholder}`"
+                    "a sink must request a signature by the rule {shown:?} with exactly the \
+                     header `{wanted}: {placeholder}`"
                 )
                 .into(),
             );

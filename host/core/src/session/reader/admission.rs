@@ -67,7 +67,7 @@ impl Reader {
     pub(super) fn open_piece(&mut self, view: usize, cx: &mut Context) {
         let stream = &mut self.streams[view];
         stream.reservation.release(cx);
-        if self.spec.settings.memory_budget.is_some() {
+        if self.spec.memory_budget.is_some() {
             stream.is_due = true;
         } else {
             stream.open(cx);
@@ -81,7 +81,7 @@ impl Reader {
         held_from: Option<Timestamp>,
         cx: &mut Context,
     ) {
-        if self.spec.settings.memory_budget.is_some() {
+        if self.spec.memory_budget.is_some() {
             self.pump_pieces(held_from, cx);
         }
         if let Some(load) = &mut self.loads.current {

@@ -31,7 +31,7 @@ impl Reader {
         let stops = config.on_key_violation == OnKeyViolation::Stall;
         is_watched.then(|| match config.envelope {
             Envelope::Diff => WatchMode::FirstRow,
-            Envelope::Upsert if stops || !spec.keeps_duplicated_keys() => WatchMode::Delete,
+            Envelope::Upsert if stops || !spec.watches_and_keeps_keys() => WatchMode::Delete,
             Envelope::Upsert if spec.stores_rows() => WatchMode::Replace,
             Envelope::Upsert => WatchMode::Withhold,
         })
@@ -124,7 +124,7 @@ impl Reader {
             cx.tell(Notice::UnlistedDuplicates { object, keys });
         }
         let keys = watch.take_resolved();
-        if !keys.is_empty() && self.spec.keeps_duplicated_keys() {
+        if !keys.is_empty() && self.spec.watches_and_keeps_keys() {
             let resolved =
                 ResolvedViolations::of_keys(&self.config.sink_id, &self.views[view], keys);
             cx.push(Command::ClearViolations(resolved));
@@ -139,7 +139,7 @@ impl Reader {
             let keys = self.streams[*index as usize].duplicates.take();
             // A ledger rebuild writes no rows to the target, so it resolves no violation.
             if let Some(time) = taken.snapshot_at
-                && self.spec.keeps_duplicated_keys()
+                && self.spec.watches_and_keeps_keys()
                 && !reload.is_rebuild
             {
                 let view = &self.views[*index as usize];

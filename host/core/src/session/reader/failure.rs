@@ -6,11 +6,11 @@ use super::{Outcome, Phase, Reader};
 use crate::catalog::CatalogError;
 use crate::classify::{ErrorClass, classify, view_error};
 use crate::ledger::GapCause;
-use crate::recovery::{Cause, Recovery, Strategy};
+use crate::recovery::{Cause, Recovery};
 use crate::server_error::ServerError;
 use crate::session::command::Notice;
 use crate::session::connection::SourceError;
-use crate::session::{Context, OnHistoryLoss, OnKeyViolation, SessionError};
+use crate::session::{Context, OnKeyViolation, SessionError};
 
 /// The maximum delay between two catalog lookups while waiting for a dropped view to reappear. The
 /// wait ends early if the name watch sees the view again.
@@ -154,22 +154,21 @@ impl Reader {
         if self.expired.record_loss(view, from) {
             self.retries.budget.reset();
         }
-        let (is_new, policy) = if recovery == Recovery::Skip {
+        let is_new = if recovery == Recovery::Skip {
             let is_new = self.expired.skips.insert(view);
             // The failed attempt has consumed the skips of the other views.
             let mut lost = self.expired.lost_at(from);
             lost.retain(|view| self.after_history_loss(*view) == Recovery::Skip);
             self.expired.skips.extend(lost);
-            (is_new, OnHistoryLoss::SkipToNow)
+            is_new
         } else {
-            let is_new = self.expire(view, GapCause::HistoryLost, recovery);
-            (is_new, OnHistoryLoss::Resnapshot)
+            self.expire(view, GapCause::HistoryLost, recovery)
         };
         let object = self.objects[view].object.name();
         if is_new {
             cx.tell(match recovery {
                 Recovery::Resync => Notice::Resyncing { object },
-                _ => Notice::HistoryLost { object, policy },
+                _ => Notice::HistoryLost { object, recovery },
             });
         }
         true
@@ -179,7 +178,7 @@ impl Reader {
     /// before.
     fn expire(&mut self, view: usize, cause: GapCause, recovery: Recovery) -> bool {
         let is_new = !self.expired.contains(view);
-        if self.spec.resyncs() || self.spec.strategy == Strategy::Snapshot {
+        if self.spec.resyncs() || self.spec.snapshots_by_default() {
             self.expired.add_gap(view, cause);
         }
         // Before the first commit, a resync has no delivered rows to compare with.

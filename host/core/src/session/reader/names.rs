@@ -54,7 +54,7 @@ impl Reader {
     /// objects can no longer change. If false, the session finishes at that point.
     pub(in crate::session) fn awaits_replacement(&self) -> bool {
         let follows_replacements =
-            self.spec.settings.runner == Runner::Supervisor || self.spec.follows(&self.config);
+            self.spec.runner == Runner::Supervisor || self.spec.follows(&self.config);
         let has_end = self.config.up_to.is_some() || self.context.is_once;
         follows_replacements && self.context.watches_names && !has_end
     }

@@ -13,10 +13,9 @@ use crate::catalog::{
     BatchLookUp, CatalogError, Frontiers, LookUpResult, Names, ResolvedObject, Table,
 };
 use crate::classify::{self, ErrorClass, classify};
-use crate::recovery::Recovery;
 use crate::session::command::{CatalogRequest, CatalogResponse, Command, Notice, WatchedNames};
 use crate::session::connection::{Connection, SourceError, Step};
-use crate::session::{Context, KeyCheck, Now, OnHistoryLoss};
+use crate::session::{Context, KeyCheck, Now};
 use crate::statements;
 use crate::types::{Frontier, Timestamp};
 
@@ -231,7 +230,7 @@ impl Reader {
                 retry(QueryRefused(error))
             }
             (Err(error), _) if error.is_temporary() => retry(error),
-            (result, _) => Ok(result?.restrict(self.spec.settings.allowed_objects.as_deref())?),
+            (result, _) => Ok(result?.restrict(self.spec.allowed_objects.as_deref())?),
         }?;
         // Skip the index, timeline and retention checks for an object under a history hold. The
         // hold keeps the history of both the object and its indexes.
@@ -268,8 +267,8 @@ impl Reader {
         self.watch_names(cx);
         self.phase = Phase::Resolving(Resolving::Keys);
         for (view, found) in self.objects.iter().enumerate() {
-            let is_trusted = self.spec.settings.key_check == KeyCheck::Trust
-                && !self.config.views[view].key.is_empty();
+            let is_trusted =
+                self.spec.key_check == KeyCheck::Trust && !self.config.views[view].key.is_empty();
             if self
                 .spec
                 .relies_on_key(&self.config, &self.config.views[view])
@@ -348,10 +347,7 @@ impl Reader {
                 .holds(found, &self.config)
                 .then(|| Notice::HoldingHistory {
                     object: object.clone(),
-                    policy: match self.forecast().after_expiry() {
-                        Recovery::Snapshot => OnHistoryLoss::Resnapshot,
-                        _ => self.spec.settings.on_history_loss,
-                    },
+                    recovery: self.forecast().after_expiry(),
                 });
             let seen = found.view(view.name.as_deref(), &view.key, self.config.envelope);
             let key = if !self.spec.relies_on_key(&self.config, view) {
@@ -362,18 +358,17 @@ impl Reader {
                     .map(|key| Notice::KeyInferred { object, key })
             } else {
                 let is_valid = seen.is_ok();
-                let settings = &self.spec.settings;
                 let key = view.key.clone();
-                if !is_valid || settings.key_check == KeyCheck::Trust || found.proves(&key) {
+                if !is_valid || self.spec.key_check == KeyCheck::Trust || found.proves(&key) {
                     None
                 } else if self.spec.watches_key(found, &key) {
-                    let is_default = settings.keeps_duplicated_keys;
+                    let is_default = self.spec.keeps_duplicated_keys;
                     is_default.then_some(Notice::KeyWatched { object, key })
                 } else {
                     Some(Notice::KeyNotProved { object, key })
                 }
             };
-            let schema = &self.spec.settings.schema;
+            let schema = &self.spec.schema;
             let nulls = seen
                 .ok()
                 .and_then(|view| schema.columns.as_ref()?.null_warning(&view));

@@ -12,7 +12,6 @@ use super::{Outcome, Phase, Plan, Reader};
 use crate::catalog::CatalogError;
 use crate::classify::{self, ErrorClass, classify};
 use crate::ledger::BucketSums;
-use crate::recovery::Keyword;
 use crate::session::connection::{SourceError, Step};
 use crate::session::key_watch::WatchMode;
 use crate::session::load::{Load, LoadPlan};
@@ -149,11 +148,10 @@ impl Reader {
             // Leave headroom, because rows can be several times larger in the host's encoding than
             // in the server's.
             let limit = (plan.sizes.result_limit / 2).min(self.config.spill_quota() / 8);
-            let budget = self.spec.settings.memory_budget;
+            let budget = self.spec.memory_budget;
             let limit = budget.map_or(limit, |budget| limit.min(budget.max_result()));
             plan.is_streamed = self
                 .spec
-                .settings
                 .stream_above
                 .is_some_and(|above| bytes > above.min(limit));
             self.hold_or_start(plan, cx);
@@ -184,15 +182,14 @@ impl Reader {
             read_at,
             as_of,
             result_limit: sizes.result_limit,
-            budget: self.spec.settings.memory_budget,
+            budget: self.spec.memory_budget,
             scan_time: self.estimates.scan_time,
-            marks_violations: self.spec.declares(Keyword::KeyViolations),
+            marks_violations: self.spec.marks_key_violations,
             // Count the rows in a separate pass first, because an unexpected duplicate would
             // restart the snapshot. Do so if duplicates are likely, as under the diff envelope.
             // Also do so if a restart would be harmful, as when sent events cannot be retracted.
             counts_first: self.loads.has_duplicates
-                || (self.config.envelope == Envelope::Diff
-                    && !self.spec.declares(Keyword::RestartsSnapshots))
+                || (self.config.envelope == Envelope::Diff && !self.spec.restarts_snapshots)
                 || self.config.guarantee == Guarantee::AtLeastOnce,
         };
         // Give each load its own range of segment ids, distinct from the backlog's ids and from

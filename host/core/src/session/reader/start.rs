@@ -68,7 +68,7 @@ impl Reader {
             .objects
             .iter()
             .all(|found| !found.object.has_own_timeline);
-        if self.spec.settings.stream_above.is_some() && can_hold && !plan.snapshots.is_empty() {
+        if self.spec.stream_above.is_some() && can_hold && !plan.snapshots.is_empty() {
             self.drop_held(cx);
             self.size(plan, None, cx);
         } else {
@@ -307,7 +307,7 @@ impl Reader {
             rows_from,
             self.config.up_to,
         );
-        if let Some(budget) = self.spec.settings.memory_budget {
+        if let Some(budget) = self.spec.memory_budget {
             let bytes = self.estimates.snapshot_bytes[view];
             scan.pace(budget, &self.objects[view], self.estimates.looked_up, bytes);
         }

@@ -6,7 +6,7 @@ use super::{Outcome, Phase, Reader};
 use crate::chunk::Chunk;
 use crate::decode::{Decoder, Fields};
 use crate::duplicates::DuplicateKeys;
-use crate::recovery::{Keyword, SinkSpec};
+use crate::recovery::SinkSpec;
 use crate::release::{Accepted, Role, StreamError};
 use crate::scan::Scan;
 use crate::session::command::{Notice, SourceEvent};
@@ -100,7 +100,7 @@ impl ViewStream {
             Some(decoder) => Ok(decoder),
             empty => {
                 let mut decoder = Decoder::new(view, config.envelope, &self.names)?;
-                decoder.marks_violations = spec.declares(Keyword::KeyViolations);
+                decoder.marks_violations = spec.marks_key_violations;
                 Ok(empty.insert(decoder))
             }
         }

@@ -13,9 +13,10 @@ pub(super) fn describe(command: &Command) -> String {
 }
 
 fn setup() -> Setup {
-    let mut setup = Setup::default();
-    setup.settings.memory_budget = Some(MemoryBudget::new(1 << 20));
-    setup
+    Setup {
+        memory_budget: Some(MemoryBudget::new(1 << 20)),
+        ..Setup::default()
+    }
 }
 
 /// Claims a sink that is committed up to 1,000,000, and returns the commands that follow the claim.

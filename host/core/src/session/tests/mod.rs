@@ -76,7 +76,6 @@ fn config() -> SessionConfig {
         cluster: None,
         up_to: None,
         identity: IdentityPolicy::default(),
-        on_history_loss: OnHistoryLoss::Stall,
         on_key_violation: OnKeyViolation::Reject,
         on_failure: OnFailure::Stall,
         allow_short_retention: false,
@@ -209,7 +208,11 @@ struct Script {
 /// The settings of a scripted session that its [`SessionConfig`] lacks.
 #[derive(Default)]
 struct Setup {
-    settings: Settings,
+    retry_attempts: u32,
+    key_check: KeyCheck,
+    memory_budget: Option<crate::budget::MemoryBudget>,
+    schema: crate::evolution::SchemaPolicy,
+    on_view_error: OnViewError,
     hold_limit: Option<Duration>,
     /// Whether lost history leads to a snapshot.
     takes_snapshots: bool,
@@ -219,15 +222,22 @@ struct Setup {
 
 impl Setup {
     fn spec(self, config: &SessionConfig) -> SinkSpec {
-        let mut spec = SinkSpec::of(config, self.settings);
-        spec.hold_limit = self.hold_limit;
-        if self.takes_snapshots {
-            spec.strategy = crate::recovery::Strategy::Snapshot;
+        let on_history_loss = if self.takes_snapshots {
+            OnHistoryLoss::Resnapshot
+        } else {
+            OnHistoryLoss::Stop
+        };
+        SinkSpec {
+            on_history_loss: Some(on_history_loss),
+            retry_attempts: self.retry_attempts,
+            key_check: self.key_check,
+            memory_budget: self.memory_budget,
+            schema: self.schema,
+            on_view_error: self.on_view_error,
+            hold_limit: self.hold_limit,
+            is_volatile: self.is_target_volatile,
+            ..SinkSpec::of(config)
         }
-        if self.is_target_volatile {
-            spec.keywords.push(crate::recovery::Keyword::Volatile);
-        }
-        spec
     }
 }
 
@@ -453,7 +463,7 @@ impl Script {
                     }
                     Change::NewColumns { names } => format!("new columns {}", names.join(", ")),
                 },
-                Notice::HistoryLost { policy, .. } => format!("history lost: {policy:?}"),
+                Notice::HistoryLost { recovery, .. } => format!("history lost: {recovery:?}"),
                 Notice::Skipped { rows, upper, .. } => format!("skipped {rows} rows to {upper}"),
                 Notice::Margin { .. } | Notice::MarginUnknown { .. } => String::new(),
                 Notice::ComponentChanged { from, to } => format!("component {from} now {to}"),

@@ -4,9 +4,11 @@ use super::*;
 
 /// Starts a run-once session against a server whose current timestamp is 200.
 fn started(config: SessionConfig) -> Script {
-    let mut setup = Setup::default();
-    setup.settings.on_view_error = OnViewError::Wait;
-    setup.settings.schema = crate::evolution::SchemaPolicy::following();
+    let setup = Setup {
+        on_view_error: OnViewError::Wait,
+        schema: crate::evolution::SchemaPolicy::following(),
+        ..Setup::default()
+    };
     let context = RunContext {
         is_once: true,
         prior: Some(PriorRun::ReadObjects),

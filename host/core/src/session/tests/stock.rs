@@ -7,10 +7,9 @@ fn holding() -> Setup {
     Setup {
         hold_limit: Some(Duration::from_secs(900)),
         takes_snapshots: true,
-        settings: Settings {
-            retry_attempts: u32::MAX,
-            ..Settings::default()
-        },
+
+        retry_attempts: u32::MAX,
+
         ..Setup::default()
     }
 }
@@ -83,7 +82,7 @@ fn lost_history_of_a_held_object_leads_to_a_snapshot_in_a_new_generation() {
     let lost = server_error("22000", "could not find a valid timestamp for the query");
     assert_eq!(
         script.on(fetched(Err(lost))),
-        ["history lost: Resnapshot", "disconnect", "connect"]
+        ["history lost: Snapshot", "disconnect", "connect"]
     );
     script.on(connected(Ok(())));
     script.source();
@@ -141,10 +140,8 @@ fn a_key_is_inferred_or_reported_by_what_the_plan_proves() {
         let mut script = Script::with_setup(
             config,
             Setup {
-                settings: Settings {
-                    key_check,
-                    ..holding().settings
-                },
+                key_check,
+
                 ..holding()
             },
         );
@@ -185,7 +182,7 @@ fn an_inferred_key_cannot_change_silently() {
 #[test]
 fn waiting_for_a_healthy_view_outlasts_the_retry_budget() {
     let mut setup = holding();
-    setup.settings.on_view_error = OnViewError::Wait;
+    setup.on_view_error = OnViewError::Wait;
     let mut script = Script::with_setup(config(), setup);
     script.source();
     let mut script = resume(script);
@@ -323,7 +320,7 @@ fn a_following_sink_that_has_run_before_waits_for_a_missing_view() {
     ] {
         let mut setup = Setup::default();
         if follows {
-            setup.settings.schema = crate::evolution::SchemaPolicy::following();
+            setup.schema = crate::evolution::SchemaPolicy::following();
         }
         let context = RunContext {
             prior,

@@ -76,7 +76,7 @@ impl Writer {
         self.generation = found.as_ref().map_or(inherited, |found| found.generation);
         let annotations = found.as_ref().map(Checkpoint::annotations);
         self.annotations = annotations.cloned().unwrap_or_default();
-        let is_leased = self.spec.settings.schema.leased_target().is_some();
+        let is_leased = self.spec.schema.leased_target().is_some();
         let earlier = if self.spec.sends_events() || is_leased {
             found.as_ref()
         } else {
@@ -88,7 +88,7 @@ impl Writer {
         let continues = found.as_ref().is_some_and(|found| found.frontier.is_some())
             && snapshots.len() < self.identities.len();
         let earlier_target = self.annotations.target.take();
-        let policy = &self.spec.settings.schema;
+        let policy = &self.spec.schema;
         self.annotations.target =
             other_rows::claim(policy, &self.identities, earlier_target, continues);
         if let Some(claim) = &self.claim {
@@ -236,7 +236,7 @@ impl Writer {
     ) -> Result<(), SessionError> {
         self.attempt += 1;
         in_flight.unknown = None;
-        let schema = &self.spec.settings.schema;
+        let schema = &self.spec.schema;
         let identities = &in_flight.next.views;
         self.annotations = self.annotations.next(&schema.settings, identities);
         if schema.binds_templates(&self.config) {

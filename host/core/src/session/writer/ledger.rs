@@ -9,7 +9,6 @@ use crate::duplicates::DuplicateKeys;
 use crate::ledger::{
     self, Gap, GapCause, LedgerBug, Load, Mode, Plan, Report, Status, has_ledger_bug,
 };
-use crate::recovery::Keyword;
 use crate::session::command::Notice;
 use crate::session::{Context, Now, SessionError};
 use crate::types::{Envelope, Frontier, Timestamp};
@@ -76,7 +75,7 @@ impl Writer {
 
     /// Returns whether the sink needs an entry in the ledger to delete a key.
     pub(super) fn claims_keys(&self) -> bool {
-        self.spec.mode().shares_target() && !self.spec.declares(Keyword::NeverDeletes)
+        self.spec.mode.shares_target() && !self.spec.never_deletes
     }
 
     /// Returns whether a rebuilt ledger may list every key of the views. In a shared target, a key
@@ -94,7 +93,7 @@ impl Writer {
     /// an event receiver that stores rows, because such a receiver is resynced as part of the
     /// schema change.
     pub(in crate::session) fn views_with_added_columns(&self) -> Vec<usize> {
-        if self.ledger_latest().is_none() || self.spec.declares(Keyword::StoresState) {
+        if self.ledger_latest().is_none() || self.spec.stores_state {
             return Vec::new();
         }
         let views = self.ledger.added_columns.iter();
@@ -138,7 +137,7 @@ impl Writer {
         let before = std::mem::replace(&mut self.ledger.status, self.ledger.opened.clone());
         let sends_events = self.spec.sends_events();
         let needs_ledger =
-            self.spec.settings.schema.shares_target() || (sends_events && self.has_foreign_tag());
+            self.spec.schema.shares_target() || (sends_events && self.has_foreign_tag());
         let notice = match &self.ledger.status {
             Some(Status::Mismatched) if sends_events && self.expected.is_none() => {
                 return Err(SessionError::CheckpointMissing);
@@ -174,7 +173,7 @@ impl Writer {
         let known = self.ledger.loading.as_ref();
         let unknown = self.annotations.load.take_if(|id| Some(&*id) != known);
         // For any other sink, the driver reports possible leftovers itself.
-        let needs_deletes = self.spec.sends_events() || self.spec.settings.schema.shares_target();
+        let needs_deletes = self.spec.sends_events() || self.spec.schema.shares_target();
         let is_missing = self.ledger.opened == Some(Status::Missing) && self.committed.is_none();
         if unknown.is_some() && needs_deletes && is_missing {
             cx.tell(Notice::FirstSnapshotForgotten);
@@ -184,7 +183,7 @@ impl Writer {
     /// Makes sure that the next checkpoint names a load, if the sink can continue one. Call this for
     /// the write that announces a snapshot.
     pub(super) fn announce_load(&mut self) {
-        let mode = self.spec.mode();
+        let mode = self.spec.mode;
         let can_continue = (mode.is_leased() || mode.sends_events())
             && self.config.envelope == Envelope::Upsert
             && self.ledger.status.is_some();
@@ -200,7 +199,7 @@ impl Writer {
         let views: Vec<_> = views
             .map(|view| self.identities[*view as usize].clone())
             .collect();
-        let settings = &self.spec.settings.schema.settings;
+        let settings = &self.spec.schema.settings;
         if views.is_empty() {
             return None;
         }
@@ -214,7 +213,7 @@ impl Writer {
 
     /// Returns the views in a batch whose snapshots must spare the rows of other writers.
     pub(super) fn spared_views(&self, info: &BatchInfo) -> Vec<u32> {
-        let policy = &self.spec.settings.schema;
+        let policy = &self.spec.schema;
         let is_spared = |view: &u32| {
             let name = &self.identities[*view as usize].name;
             // Without a ledger, a shared table is still replaced, so that it mirrors its view.
@@ -256,7 +255,7 @@ impl Writer {
             duplicates: reload.duplicates,
             // Without this, an event receiver that stores rows would get an added column's value
             // only when each row next changes.
-            sends_added_columns: self.spec.declares(Keyword::StoresState),
+            sends_added_columns: self.spec.stores_state,
         })
     }
 

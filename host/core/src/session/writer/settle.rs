@@ -4,7 +4,6 @@ use super::{InFlight, NextCall, Outcome, Purpose, State, Writer};
 use crate::batch::{Failure, SinkError};
 use crate::checkpoint::{Checkpoint, ViewIdentity};
 use crate::planted::{self, Planted};
-use crate::recovery::Keyword;
 use crate::session::command::Notice;
 use crate::session::{Context, SessionError};
 use crate::types::Frontier;
@@ -117,9 +116,7 @@ impl Writer {
             // commit.
             Comparison::Stop(
                 SessionError::CheckpointLost | SessionError::CheckpointWentBack { .. },
-            ) if self.spec.declares(Keyword::Volatile)
-                && self.retries.again(&self.config.retry, cx.now) =>
-            {
+            ) if self.spec.is_volatile && self.retries.again(&self.config.retry, cx.now) => {
                 cx.tell(Notice::TargetLostData);
                 self.done_segments.extend(in_flight.segments);
                 self.has_abandoned = false;
@@ -169,7 +166,7 @@ impl Writer {
         if self.follows_command && found.is_none() {
             return Err(SessionError::CheckpointLost);
         }
-        if !self.has_abandoned || (self.spec.declares(Keyword::Volatile) && found.is_none()) {
+        if !self.has_abandoned || (self.spec.is_volatile && found.is_none()) {
             return Ok(());
         }
         let found = found.ok_or(SessionError::CheckpointLost)?;

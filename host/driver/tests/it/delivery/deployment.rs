@@ -4,15 +4,16 @@ use std::io;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use mz_sink_core::catalog::ObjectRef;
 use mz_sink_core::checkpoint::Checkpoint;
 use mz_sink_core::dead_letter::{Entry, Letters, Refused};
+use mz_sink_core::declaration::Declaration;
 use mz_sink_core::delivery::DeliveryMode;
 use mz_sink_core::evolution::SchemaPolicy;
 use mz_sink_core::ledger::Manifest;
 use mz_sink_core::other_rows::OtherRows;
 use mz_sink_core::owner::{Binding, Claim, Hex, Owner, Stamp};
-use mz_sink_core::recovery::{Resync, Settings, SinkSpec};
+use mz_sink_core::recovery::SinkSpec;
+use mz_sink_core::session::OnHistoryLoss;
 use mz_sink_core::session::{Outcome, SessionConfig, SessionError, ViewConfig};
 use mz_sink_core::types::{Envelope, Guarantee, View};
 use mz_sink_driver::ledger::{LedgerOptions, LedgerStore as _, MemoryLedger, Update};
@@ -232,7 +233,11 @@ impl Deployment {
         let model = self.model.clone();
         let mode = self.model.mode;
         let keywords = r#"{ "mz:embeddings": "transforms" }"#;
-        let mut schema = SchemaPolicy::declared(Default::default(), keywords, &self.settings);
+        let mut schema = SchemaPolicy::declared(
+            Default::default(),
+            &Declaration::parse(keywords),
+            &self.settings,
+        );
         let (mut sink, guarantee) = match mode {
             DeliveryMode::Transactional => (
                 Checkpointed::new(model, Keeper::Sink),
@@ -264,16 +269,6 @@ impl Deployment {
             name: None,
             key: vec!["id".into()],
         };
-        let settings = Settings {
-            objects: vec![ObjectRef::Named(view.object.clone())],
-            resync: if self.keeps_ledger {
-                Resync::Always
-            } else {
-                Resync::Never
-            },
-            schema,
-            ..Settings::default()
-        };
         let config = SessionConfig {
             guarantee,
             netted: self.is_netted,
@@ -284,7 +279,16 @@ impl Deployment {
                 Envelope::Upsert,
             )
         };
-        let spec = SinkSpec::resolve(settings, guarantee, Vec::new());
+        let spec = SinkSpec {
+            mode,
+            on_history_loss: Some(if self.keeps_ledger {
+                OnHistoryLoss::Resync
+            } else {
+                OnHistoryLoss::Stop
+            }),
+            schema,
+            ..SinkSpec::of(&config)
+        };
         let ledger = self.ledger.clone();
         let views = self.views.clone();
         sink.state = Some(Arc::new(State {

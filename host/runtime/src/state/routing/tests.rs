@@ -15,7 +15,14 @@ fn routes(kind: Kind, schema: &Value, settings: &str) -> Routes {
          source.views = [{{ object = 'orders' }}, {{ object = 'tokens' }}]\n[sink]\n{settings}"
     );
     let config = Config::parse(&text, "c.toml".as_ref(), |_| None).unwrap();
-    Routes::new(&config, schema, kind == Kind::Events, kind == Kind::Leased)
+    let declaration = Declaration::parse(&schema.to_string());
+    Routes::new(
+        &config,
+        schema,
+        &declaration,
+        kind == Kind::Events,
+        kind == Kind::Leased,
+    )
 }
 
 /// Returns whether the two `[sink]` tables route the view `orders` differently.

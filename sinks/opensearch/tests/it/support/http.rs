@@ -148,6 +148,7 @@ impl Log for Net {
         if fields.iter().any(|(name, _)| *name == "mz:traceback") {
             return *self.trace.borrow_mut() = message.into();
         }
+        let message = &mz_sink_guest::testing::logged_text(message, fields);
         let line = format!("{message} {fields:?}");
         self.logged.borrow_mut().push(line);
     }

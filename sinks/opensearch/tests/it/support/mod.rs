@@ -9,7 +9,6 @@ use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use mz_sink_guest::embeddings::WithEmbeddings;
 use mz_sink_guest::testing::{ChunkBatch, Rejected};
 use mz_sink_guest::{
     Chunk, ChunkParts, Column, ColumnData, ColumnType, Context, Error, Info, Sink, Values, View,
@@ -24,7 +23,7 @@ pub use http::Net;
 const ALIAS: &str = "docs";
 
 /// The sink as the component has it.
-pub type Opened = WithEmbeddings<OpenSearch<Net>>;
+pub type Opened = OpenSearch<Net>;
 
 /// The server and its clients.
 pub struct Search {
@@ -325,9 +324,9 @@ impl Worker {
 /// What a failed call tells the operator.
 pub fn told(error: Error) -> (&'static str, String, String) {
     match error {
-        Error::Retryable(failure) => ("retryable", failure.code, failure.message),
-        Error::Permanent(failure) => ("permanent", failure.code, failure.message),
-        Error::Unknown(failure) => ("unknown", failure.code, failure.message),
+        Error::Retryable(failure) => ("retryable", failure.code.clone(), failure.text()),
+        Error::Permanent(failure) => ("permanent", failure.code.clone(), failure.text()),
+        Error::Unknown(failure) => ("unknown", failure.code.clone(), failure.text()),
         Error::Conflict(found) => ("conflict", String::new(), found.unwrap_or_default()),
     }
 }

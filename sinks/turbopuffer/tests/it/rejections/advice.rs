@@ -17,7 +17,7 @@ fn a_400_for_every_write_is_not_reported_as_a_schema_conflict() {
         let failure = permanent(world.write(rows_at(95, &["a"])));
         assert_eq!(failure.code, "refused");
         let end = format!("billing is overdue”. {FIX_THE_CAUSE}");
-        assert!(failure.message.ends_with(&end), "{failure}");
+        assert!(failure.text().ends_with(&end), "{failure}");
     }
 }
 
@@ -38,7 +38,7 @@ fn an_unexpected_status_for_rows_is_explained_by_a_probe() {
             });
             let failure = permanent(world.write(rows_at(95, &["CANARY"])));
             let end = format!(": “no probe”. {advice}");
-            assert!(failure.message.ends_with(&end), "{failure}");
+            assert!(failure.text().ends_with(&end), "{failure}");
         }
     }
 }
@@ -69,7 +69,7 @@ fn a_rejected_page_is_too_large_unless_it_has_one_row() {
         assert_eq!(permanent(sink.rows(0, None, 2)).code, "page-too-large");
         let failure = permanent(sink.rows(0, None, 1));
         assert_eq!(failure.code, code);
-        assert!(!failure.message.contains("max_request_bytes"), "{failure}");
+        assert!(!failure.text().contains("max_request_bytes"), "{failure}");
     }
 }
 
@@ -87,7 +87,7 @@ fn advice_is_a_sentence_of_its_own() {
             host.answers(raw(status, text, &[]));
             let failure = permanent(open(&host, json!({}), vec![titled()]));
             let end = format!(": “denied”. {advice}");
-            assert!(failure.message.ends_with(&end), "{failure}");
+            assert!(failure.text().ends_with(&end), "{failure}");
         }
     }
 }
@@ -102,12 +102,12 @@ fn a_wrong_path_and_a_rejected_encryption_key_name_their_settings() {
         views: vec![titled()],
     };
     let failure = permanent(turbopuffer_sink::Turbopuffer::open(&world, context).map(drop));
-    assert!(failure.message.contains(". Check `base_url`"), "{failure}");
+    assert!(failure.text().contains(". Check `base_url`"), "{failure}");
 
     let world = World::new(json!({"encryption": {"key_name": "bad"}}));
     let failure = permanent(world.write(snapshot(1)));
     assert!(
-        failure.message.contains("check `encryption.key_name`"),
+        failure.text().contains("check `encryption.key_name`"),
         "{failure}"
     );
 }

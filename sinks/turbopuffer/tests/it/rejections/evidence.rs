@@ -41,7 +41,7 @@ fn a_server_that_accepts_only_tombstones_stops_the_sink_and_no_document_is_hidde
             });
             let failure = permanent(world.run(&mut batch));
             let end = format!("over quota”. {FIX_THE_CAUSE}");
-            assert!(failure.message.ends_with(&end), "{failure}");
+            assert!(failure.text().ends_with(&end), "{failure}");
             assert_eq!((rejected(&batch), world.active()), (vec![], before.clone()));
         }
     }
@@ -60,9 +60,9 @@ fn a_long_run_of_rejections_stops_the_sink_although_probes_pass() {
     ] {
         let failure = permanent(world.run(&mut batch));
         assert_eq!(failure.code, "all-rows-rejected");
-        assert!(failure.message.contains("33 consecutive rows"), "{failure}");
-        assert!(failure.message.contains(". Run `mz-wasm-sink dlq show`"));
-        assert!(!failure.message.contains("CANARY"));
+        assert!(failure.text().contains("33 consecutive rows"), "{failure}");
+        assert!(failure.text().contains(". Run `mz-wasm-sink dlq show`"));
+        assert!(!failure.text().contains("CANARY"));
         assert_eq!(
             (batch.server_messages.len(), world.active()),
             (1, before.clone())
@@ -138,8 +138,8 @@ fn a_rejected_tombstone_stops_the_sink_unless_its_key_certainly_has_no_document(
             });
             let failure = permanent(world.run(&mut batch));
             assert_eq!(failure.code, "tombstone-rejected");
-            assert!(failure.message.contains(outcome), "{failure}");
-            assert!(!failure.message.contains("CANARY"));
+            assert!(failure.text().contains(outcome), "{failure}");
+            assert!(!failure.text().contains("CANARY"));
             assert_eq!((rejected(&batch), titles(&world)), (vec![0], json!(["a"])));
         }
     }

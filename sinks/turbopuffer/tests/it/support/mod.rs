@@ -132,6 +132,7 @@ impl Drop for Pending {
 
 impl Log for FakeHost {
     fn log(&self, _: Level, message: &str, fields: &[(&str, &str)]) {
+        let message = &mz_sink_guest::testing::logged_text(message, fields);
         self.0
             .borrow_mut()
             .logged

@@ -181,6 +181,13 @@ impl World {
         Turbopuffer::open(self, context).unwrap()
     }
 
+    /// Diagnoses `sink`, and returns the warnings that it reports as findings.
+    pub fn warnings(&self, sink: &mut Turbopuffer<&Self>) -> Vec<String> {
+        self.findings.take();
+        mz_sink_guest::Diagnose::diagnose(sink).unwrap();
+        self.findings.take()
+    }
+
     /// A new worker claims the sink and writes one batch.
     pub fn write(&self, mut batch: ChunkBatch) -> Result<(), Error> {
         self.run(&mut batch).map(drop)
@@ -245,8 +252,9 @@ impl Clock for &World {
 
 impl Log for &World {
     fn log(&self, _: Level, message: &str, fields: &[(&str, &str)]) {
-        if matches!(fields, [("mz:finding", _)]) {
-            self.findings.borrow_mut().push(message.into());
+        if matches!(fields, [("mz:finding", _), ..]) {
+            let text = mz_sink_guest::testing::logged_text(message, fields);
+            self.findings.borrow_mut().push(text);
         }
     }
 }

@@ -34,7 +34,7 @@ fn filterable(world: &World) -> usize {
 
 fn warnings(world: &World) -> String {
     let (mut sink, _) = world.open(world.view.clone());
-    sink.diagnose().unwrap().concat()
+    world.warnings(&mut sink).concat()
 }
 
 fn maintain(world: &World) -> Result<(), Error> {

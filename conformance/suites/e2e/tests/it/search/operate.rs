@@ -27,11 +27,12 @@ async fn command(search: &Search, words: &str) -> Ended {
 async fn check_fails(search: &Search, says: &[&str]) {
     let ended = command(search, "check").await;
     assert_eq!(ended.code, Some(1), "{}", ended.output);
-    let found = ended
+    let (_, found) = ended
         .output
-        .lines()
-        .find(|line| line.contains("error    target"));
-    let found = found.expect(&ended.output);
+        .split_once("error    target")
+        .expect(&ended.output);
+    // The second line is the remedy.
+    let found = String::from_iter(found.lines().take(2));
     assert!(says.iter().all(|text| found.contains(text)), "{found}");
 }
 

@@ -24,7 +24,7 @@ async fn a_wrong_or_missing_password_is_told_without_showing_it() {
     let error = refused(&options(&server.url())).await;
     assert_eq!(error.kind, ErrorKind::Connection);
     assert!(
-        error.message.contains("materialize.password_env"),
+        error.to_string().contains("materialize.password_env"),
         "{error}"
     );
 }
@@ -35,11 +35,11 @@ async fn a_port_that_nobody_listens_on_is_named() {
     let address = listener.local_addr().unwrap();
     drop(listener);
     let error = refused(&options(&format!("postgres://u@{address}/db"))).await;
-    assert_eq!((error.kind, error.code), (ErrorKind::Connection, None));
+    assert_eq!((error.kind, &error.code), (ErrorKind::Connection, &None));
     let start = format!("cannot connect to {address}: Connection refused");
     assert!(error.message.starts_with(&start), "{}", error.message);
     assert!(
-        error.message.contains("check materialize.url"),
+        error.to_string().contains("check materialize.url"),
         "{}",
         error.message
     );
@@ -122,7 +122,7 @@ async fn each_sslmode_checks_what_it_says() {
         // The error must have a code, because an error without one would be retried.
         assert_eq!(error.code.as_deref(), Some("08P01"), "{url}: {error}");
         assert!(error.message.starts_with("cannot trust"), "{url}: {error}");
-        assert!(error.message.contains(remedy), "{url}: {error}");
+        assert!(error.to_string().contains(remedy), "{url}: {error}");
     }
 }
 
