@@ -15,7 +15,7 @@ use tokio_postgres::{Client, CopyInSink, Error, SimpleQueryMessage};
 
 use super::error::{self, PostgresError};
 use super::value::{self, Param};
-use crate::bindings::wire::{Outcome, Refusal, Statement};
+use crate::bindings::wire::{Outcome, Statement};
 use mz_sink_sandbox::budget::{Budget, Held};
 use mz_sink_sandbox::{Exceeded, Limit};
 
@@ -66,16 +66,7 @@ impl Connection {
             .map_err(|error| match error.code.clone() {
                 // The database does not accept connections at present, as during maintenance.
                 Some(code) if code == "55000" => PostgresError::Lost(error.to_message("")),
-                Some(code) => PostgresError::Refused(
-                    Box::new(Refusal {
-                        code,
-                        message: error.to_string(),
-                        table: None,
-                        column: None,
-                        constraint: None,
-                    }),
-                    None,
-                ),
+                Some(code) => PostgresError::NotAdmitted(code, error.to_message("")),
                 None => PostgresError::Lost(error.to_message("")),
             })?;
         tracing::debug!(connection = name, "connected to PostgreSQL");

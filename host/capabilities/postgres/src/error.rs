@@ -16,6 +16,8 @@ const RAISE: &str = "exec_stmt_raise";
 pub(crate) enum PostgresError {
     /// There is no connection of this name.
     Denied(Message),
+    /// The server refused the connection, with this SQLSTATE.
+    NotAdmitted(String, Message),
     /// The server refused a statement. Only the sink's last failure gets the whole message.
     Refused(Box<Refusal>, Option<Box<TargetResponse>>),
     /// There is no connection, or it broke before anything could be committed.

@@ -50,6 +50,7 @@ impl PostgresClient {
             PostgresError::Refused(refusal, _) => refusal.message.into(),
             PostgresError::Limit(exceeded) => exceeded.message(),
             PostgresError::Denied(text)
+            | PostgresError::NotAdmitted(_, text)
             | PostgresError::Lost(text)
             | PostgresError::OutcomeUnknown(text)
             | PostgresError::Invalid(text) => text,

@@ -43,6 +43,7 @@ pub(crate) async fn through<T>(
     let failure = match &result {
         Ok(_) => None,
         Err(PostgresError::Refused(refusal, _)) => Some(format!("refused ({})", refusal.code)),
+        Err(PostgresError::NotAdmitted(code, _)) => Some(format!("refused ({code})")),
         Err(PostgresError::Lost(_)) => Some("connection lost".into()),
         Err(PostgresError::OutcomeUnknown(_)) => Some("outcome unknown".into()),
         Err(_) => Some("refused by the host".into()),

@@ -261,6 +261,13 @@ fn guest_error(error: PostgresError, reporter: &Reporter) -> wire::PostgresError
     use wire::PostgresError as Guest;
     match error {
         PostgresError::Denied(message) => Guest::Denied(reporter.pass_on(message)),
+        PostgresError::NotAdmitted(code, message) => Guest::Refused(wire::Refusal {
+            code,
+            message: reporter.pass_on(message),
+            table: None,
+            column: None,
+            constraint: None,
+        }),
         PostgresError::Refused(refusal, _) => Guest::Refused(*refusal),
         PostgresError::Lost(message) => Guest::Lost(reporter.pass_on(message)),
         PostgresError::OutcomeUnknown(message) => Guest::OutcomeUnknown(reporter.pass_on(message)),

@@ -105,10 +105,10 @@ impl Pool {
     /// server and the secret at different times. A password that never worked is a permanent error.
     fn judge(&self, error: PostgresError) -> PostgresError {
         match error {
-            PostgresError::Refused(refusal, _)
-                if refusal.code.starts_with(AUTHORIZATION) && self.has_worked.load(Relaxed) =>
+            PostgresError::NotAdmitted(code, message)
+                if code.starts_with(AUTHORIZATION) && self.has_worked.load(Relaxed) =>
             {
-                PostgresError::Lost(refusal.message.into())
+                PostgresError::Lost(message)
             }
             error => error,
         }

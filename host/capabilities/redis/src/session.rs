@@ -31,7 +31,7 @@ impl Session {
         let resolved = tokio::task::spawn_blocking(move || shared.resolve()).await;
         let resolved = resolved
             .map_err(|error| error.to_string())?
-            .map_err(|error| error.to_string())?;
+            .map_err(|error| error.message())?;
         let sentinels = resolved
             .sentinels
             .iter()

@@ -271,7 +271,7 @@ async fn what_cannot_be_used_is_told_at_the_start() {
         ),
         (
             "socket = 'serve.toml'".into(),
-            "it is not a socket; choose another path",
+            "is not a socket\n  help: choose another path",
         ),
         ("tokens.ops = {}".into(), "set exactly one of env and file"),
     ] {

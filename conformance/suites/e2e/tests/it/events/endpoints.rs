@@ -73,7 +73,7 @@ async fn an_endpoint_that_cannot_be_used_ends_the_sink_with_a_reason() {
     for (fault, sink, code, says) in [
         (redirect, "", 1, "responded with 302"),
         (Fault::Status(410), "", 1, "permanently gone"),
-        (Fault::Status(404), "", 3, "404: check sink.url"),
+        (Fault::Status(404), "", 3, "help: check sink.url"),
         (
             slack,
             "failure = { field = '/ok', value = false }",
