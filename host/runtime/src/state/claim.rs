@@ -137,16 +137,21 @@ impl State {
         let warning = |id: &String| {
             Message::new(one_line(&format!(
                 "the sink {id} has also written this view to this target, and readers may still get \
-                 its rows. To continue that sink instead, use its id; if it is no longer needed, run \
-                 `mz-wasm-sink retire` with its flags or file"
+                 its rows"
             )))
+            .advise(
+                "To continue that sink instead, use its id; if it is no longer needed, run \
+                 `mz-wasm-sink retire` with its flags or file",
+            )
         };
         let mut warnings: Vec<_> = ids.into_iter().map(warning).collect();
         if decision.has_new_receiver {
-            warnings.push(Message::with(
+            let problem = Message::new(
                 "the receiver has changed since the last run: the new one gets only the changes \
-                 from the checkpoint on, and the former one gets none. To send all rows to the \
-                 new one, run {}",
+                 from the checkpoint on, and the former one gets none",
+            );
+            warnings.push(problem.advise_with(
+                "To send all rows to the new one, run {}",
                 [command("resnapshot")],
             ));
         }
@@ -160,12 +165,14 @@ impl State {
         }
         if !selected.facts.changed_endpoints.is_empty() {
             let names = one_line(&selected.facts.changed_endpoints.join("`, `"));
-            warnings.push(Message::with(
-                "the embeddings endpoint of `{}` has changed, but the vectors of the former one are \
-                 still reused, also by snapshots. If both serve the same model, run {}. To embed every \
-                 row again, append `#revision=2` to `model` or raise that number, stop the sink, and \
-                 run {}",
-                [text(names), command("checkpoint accept-endpoint"), command("resnapshot")],
+            let problem = Message::new(format!(
+                "the embeddings endpoint of `{names}` has changed, but the vectors of the former one \
+                 are still reused, also by snapshots"
+            ));
+            warnings.push(problem.advise_with(
+                "If both serve the same model, run {}. To embed every row again, append \
+                 `#revision=2` to `model` or raise that number, stop the sink, and run {}",
+                [command("checkpoint accept-endpoint"), command("resnapshot")],
             ));
         }
         if decision.verdict == Verdict::New && decision.dead_letters.own.is_own() {
