@@ -53,6 +53,8 @@ async fn a_sink_without_a_writable_state_directory_stops_at_a_row_that_it_would_
         let host = site.start_with(line, &[("XDG_STATE_HOME", obstacle.to_str().unwrap())]);
         host.end(e2e::PATIENCE).await.unwrap()
     };
+    // A second snapshot would store the duplicate as a dead letter, which fails `--once`.
+    site.control.set_retention(ORDERS, 3_600_000).unwrap();
     // A duplicated key loses no row of a keyed target.
     site.duplicate_key().await;
     let ended = run("run --once").await;
