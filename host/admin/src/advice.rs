@@ -25,14 +25,6 @@ pub struct StatusParts {
 }
 
 impl Status {
-    /// Whether its worker is retrying an error, and the sink is not stuck yet.
-    pub fn is_retrying(&self) -> bool {
-        let working = [Activity::Starting, Activity::Snapshot, Activity::Running];
-        self.failures > 0
-            && self.stuck.is_none()
-            && working.map(Activity::name).contains(&&*self.state)
-    }
-
     /// `last` is the message of the last error, and `audience` words its settings. The caller
     /// adds the evidence.
     pub(crate) fn parts(&self, last: Option<&Message>, mut audience: Audience) -> StatusParts {
@@ -60,7 +52,7 @@ impl Status {
         let error = self.last_error.as_ref().map(|error| &*error.code).zip(last);
         let Some(stuck) = &self.stuck else {
             let (code, mut message) = error?;
-            if self.is_retrying() && message.remedy().is_empty() {
+            if self.is_retrying && message.remedy().is_empty() {
                 message = message.advise(WHILE_RETRYING);
             }
             return Some((code, message));

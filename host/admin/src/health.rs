@@ -18,7 +18,7 @@ use crate::record::Record;
 use crate::status::{Status, lag, stuck_message};
 
 /// The verdict on a sink's health.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Health {
     /// `running`, `degraded`, `behind`, `stuck`, `failed`, `paused`, `stopped` or `unknown`.
     pub state: String,
@@ -93,7 +93,7 @@ fn lacks_view(activity: Activity, code: &str) -> bool {
 impl Evidence {
     /// Returns what this process knows about a sink.
     pub fn of(record: &Record) -> Self {
-        Status::with_parts(record).1.evidence
+        Status::of(record).parts.evidence
     }
 
     /// As [`Self::of`], but `error` is set only if it is that of another process.

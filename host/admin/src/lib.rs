@@ -29,7 +29,6 @@ mod rollout;
 mod socket;
 mod staleness;
 mod status;
-mod status_response;
 mod verification;
 
 pub use access::{Access, Scope, Token, WeakToken};
@@ -48,5 +47,4 @@ pub use rollout::{Rollout, Started};
 pub use socket::{SocketError, folder as socket_folder, sockets};
 pub use staleness::Stale;
 pub use status::{Failure, Status, Trouble};
-pub use status_response::StatusResponse;
 pub use verification::LastVerification;

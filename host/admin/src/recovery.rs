@@ -199,13 +199,13 @@ impl DeadLetterSummary {
                 ordinal: 0,
                 op: self.op.clone(),
                 count: 1,
-                row: serde_json::Map::new(),
             },
             snapshot: self.snapshot,
             event: false,
             displaced: false,
             text: None,
             line: String::new(),
+            position: 0,
         }
     }
 }

@@ -1,4 +1,7 @@
-//! What people and scripts see of a sink.
+//! The status of one sink, as the admin API writes it and a client reads it.
+//!
+//! A client and a server that are one release apart must understand each other, so a new field must
+//! be optional.
 
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -12,8 +15,11 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::advice::StatusParts;
-use crate::health::Evidence;
+use crate::diagnostic::Diagnostic;
+use crate::health::{DeadLetterCount, Evidence, Health, process_name};
 use crate::record::Record;
+use crate::staleness::Stale;
+use crate::verification::LastVerification;
 
 /// Why a sink is not delivering.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -37,7 +43,8 @@ pub struct Failure {
 }
 
 /// The status of a sink. Counters start at zero when the process starts.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Serialize, Deserialize, ToSchema)]
+#[schema(as = StatusResponse)]
 pub struct Status {
     /// Its tenant; `run` for the sink of `mz-wasm-sink run`.
     pub tenant: String,
@@ -98,7 +105,79 @@ pub struct Status {
     pub disk_bytes: u64,
     /// Peak memory of the component, in bytes.
     pub component_memory_bytes: u64,
+    /// The verdict on the sink's health, as every command shows it.
+    pub health: Health,
+    /// The process that has sent this status, as `HOST:PID`.
+    pub process: String,
+    /// The stored dead letters; `null` until they are counted.
+    pub stored_dead_letters: Option<DeadLetterCount>,
+    /// Milliseconds until the next retry or restart, while the sink waits for one.
+    pub next_retry_ms: Option<u64>,
+    /// Where the sink writes, in words; `null` until its component is loaded.
+    pub target: Option<String>,
+    /// The fraction of a streamed snapshot that the sink has read, from 0 to 1.
+    pub snapshot_ratio: Option<f64>,
+    /// The rows of that snapshot that the sink has read.
+    pub snapshot_rows: Option<u64>,
+    /// All rows of that snapshot.
+    pub snapshot_total_rows: Option<u64>,
+    /// The estimated time remaining for the snapshot, in milliseconds.
+    pub snapshot_left_ms: Option<u64>,
+    /// The last interval whose individual changes the sink did not receive.
+    pub last_gap: Option<GapResponse>,
+    /// Whether its worker is retrying an error, and the sink is not stuck yet.
+    pub is_retrying: bool,
+    /// Whether the sink is waiting for a service's rate limit, or has done so within the last minute.
+    pub is_throttled: bool,
+    /// Why the sink is not delivering, or else its last error, laid out for display.
+    pub diagnostic: Option<Diagnostic>,
+    /// Why the sink's files are not in effect. It runs a previous version until the process exits.
+    pub refused_change: Option<Diagnostic>,
+    /// Why the data is old, if the cause is in Materialize.
+    pub stale: Option<Stale>,
+    /// The worker's last comparison of its target with its views.
+    pub last_verification: Option<LastVerification>,
+    /// `diagnostic`, `last_error` and `last_verification` as lists of texts and commands.
+    #[schema(value_type = Object)]
+    pub parts: StatusParts,
 }
+
+/// A gap in the changes, and how it was closed.
+#[derive(Serialize, Deserialize, ToSchema)]
+pub struct GapResponse {
+    /// The committed frontier before the gap, in milliseconds since the Unix epoch.
+    lower: u64,
+    /// The committed frontier after the gap.
+    upper: u64,
+    /// `history-lost`, `swap`, `view-error`, `duplicate-keys`, `added-columns`, `late-delete` or
+    /// `interrupted-resync`.
+    cause: String,
+    /// Whether only the difference was sent, rather than a snapshot.
+    resync: bool,
+    /// The number of rows written to close the gap.
+    rows: u64,
+}
+
+/// The members that only the admin API has. A command words them for its own reader.
+const API_MEMBERS: [&str; 17] = [
+    "health",
+    "process",
+    "stored_dead_letters",
+    "next_retry_ms",
+    "target",
+    "snapshot_ratio",
+    "snapshot_rows",
+    "snapshot_total_rows",
+    "snapshot_left_ms",
+    "last_gap",
+    "is_retrying",
+    "is_throttled",
+    "diagnostic",
+    "refused_change",
+    "stale",
+    "last_verification",
+    "parts",
+];
 
 /// What a sink does, with what the process knows besides its worker.
 pub(crate) fn seen(record: &Record, worker: &Snapshot) -> Observation {
@@ -161,24 +240,31 @@ pub(crate) fn millis(time: Duration) -> u64 {
 }
 
 impl Status {
-    /// The status of a sink now.
+    /// Returns the current status of a sink.
     pub fn of(record: &Record) -> Self {
-        Self::with_parts(record).0
-    }
-
-    /// Returns the sink's status, and its typed messages with the evidence of its health.
-    pub(crate) fn with_parts(record: &Record) -> (Self, StatusParts) {
+        let loading = record.progress.loading();
         let worker = record.progress.snapshot();
         let seen = seen(record, &worker);
         let (about, usage) = record.component();
         let last = record.progress.last_message();
-        let mut evidence = Evidence::gather(record, &worker, &seen);
+        let evidence = Evidence::gather(record, &worker, &seen);
         let stuck = evidence.verdict().stuck();
         let audience = Audience {
             restarts: stuck == Some(Reason::Stuck(StuckReason::Failing)),
             ..record.audience()
         };
-        let status = Self {
+        let is_working = matches!(
+            seen.activity,
+            Activity::Starting | Activity::Snapshot | Activity::Running
+        );
+        let is_retrying = worker.failures > 0 && stuck.is_none() && is_working;
+        let is_stopped = matches!(seen.activity, Activity::Paused | Activity::Failed);
+        let next_retry = if (is_retrying || stuck.is_some()) && !is_stopped {
+            record.progress.next_retry()
+        } else {
+            None
+        };
+        let mut status = Self {
             tenant: record.name.tenant.clone(),
             sink: record.name.sink.clone(),
             sink_id: record.sink_id.clone(),
@@ -221,9 +307,75 @@ impl Status {
             memory_bytes: worker.memory,
             disk_bytes: worker.spilled,
             component_memory_bytes: usage.most(Limit::Memory),
+            process: process_name().into(),
+            stored_dead_letters: record.dead_letters(),
+            target: record.target(),
+            snapshot_ratio: loading.map(|loading| loading.ratio()),
+            snapshot_rows: loading.map(|loading| loading.rows),
+            snapshot_total_rows: loading.map(|loading| loading.total),
+            snapshot_left_ms: loading.and_then(|loading| loading.remaining()).map(millis),
+            last_gap: record.progress.last_gap().map(|gap| GapResponse {
+                lower: gap.lower,
+                upper: gap.upper,
+                cause: gap.cause,
+                resync: gap.resync,
+                rows: gap.rows,
+            }),
+            is_retrying,
+            is_throttled: evidence.is_throttled,
+            next_retry_ms: next_retry.map(millis),
+            refused_change: (record.refused_change())
+                .map(|(code, message)| Diagnostic::new(&code, &message, &record.audience())),
+            stale: record.progress.staleness().map(Stale::from),
+            last_verification: LastVerification::of(record),
+            health: Health::default(),
+            diagnostic: None,
+            parts: StatusParts::default(),
         };
-        let parts = status.parts(last.as_ref().map(|(_, message)| message), record.audience());
+        status.explain(record, last.as_ref().map(|(_, message)| message), evidence);
+        status
+    }
+
+    /// Fills the fields that explain the others. `last` is the message of the last error.
+    fn explain(&mut self, record: &Record, last: Option<&Message>, mut evidence: Evidence) {
+        let audience = record.audience();
+        let parts = self.parts(last, record.audience());
         evidence.error = evidence.error.or_else(|| parts.diagnostic.clone());
-        (status, StatusParts { evidence, ..parts })
+        self.health = evidence.health(&evidence.verdict(), &audience);
+        self.diagnostic = (parts.diagnostic.as_ref())
+            .map(|message| Diagnostic::new(&parts.code, message, &audience));
+        let verification = record.progress.verification();
+        self.parts = StatusParts {
+            last_verification: verification.map(|last| last.message().with_settings_for(&audience)),
+            evidence,
+            ..parts
+        };
+    }
+
+    /// Returns the state and the counters, as `sinks --json` and `status --json` print them.
+    pub fn counters(&self) -> serde_json::Value {
+        let mut json = serde_json::json!(self);
+        if let Some(members) = json.as_object_mut() {
+            members.retain(|name, _| !API_MEMBERS.contains(&name.as_str()));
+        }
+        json
+    }
+
+    /// Says for which process the reporting one stands by, if it does.
+    pub fn standby_note(&self) -> Option<String> {
+        let evidence = &self.parts.evidence;
+        evidence.is_standby.then(|| match &evidence.active_process {
+            Some(process) => format!("stands by for the process {process}"),
+            None => "stands by for another process or a command".into(),
+        })
+    }
+
+    /// Returns the worker's last comparison, with commands for `audience`.
+    pub fn last_verification_for(&self, audience: &Audience) -> Option<LastVerification> {
+        let mut last = self.last_verification.clone()?;
+        if let Some(message) = &self.parts.last_verification {
+            last.text = message.text(audience);
+        }
+        Some(last)
     }
 }

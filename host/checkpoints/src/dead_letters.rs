@@ -3,17 +3,18 @@
 //! A row holds one line of the dead-letter file, so both stores have the same format. Workers delete only
 //! superseded or resolved rows, and commands only rows that they have read, so neither locks out the other.
 
+mod writer;
+
 use std::collections::BTreeSet;
 use std::io;
-use std::sync::{Arc, LazyLock, Mutex, PoisonError, mpsc};
-use std::time::{Duration, Instant};
+use std::sync::{Arc, LazyLock, mpsc};
+use std::time::Duration;
 
 use mz_sink_connect::{ConnectSource, Connected, READ_ONLY, SessionInfo, connect};
-use mz_sink_core::dead_letter::index::{self, Index};
-use mz_sink_core::dead_letter::{Entry, KEY_VIOLATION, Letters, ReadError, Refused, WITHHELD};
-use mz_sink_core::duplicates::ResolvedViolations;
+use mz_sink_core::dead_letter::index::Index;
+use mz_sink_core::dead_letter::{self, Entry, KEY_VIOLATION, ReadError, WITHHELD};
 use mz_sink_core::server_error::ServerError;
-use mz_sink_driver::{Amendment, DeadLetters, LogDeadLetters, RejectionLog};
+use mz_sink_driver::new_index;
 use mz_sink_message::{Message, quoted_setting, text};
 use tokio::runtime::{Builder, Runtime};
 use tokio_postgres::Row;
@@ -21,6 +22,7 @@ use tokio_postgres::types::Type;
 
 use crate::connection::read_only_server;
 use crate::session::Session;
+pub use writer::TableDeadLetters;
 
 const CREATE: &str = "CREATE TABLE IF NOT EXISTS mz_wasm_sink_dead_letters (sink_id text, id text, \
     position bigint GENERATED ALWAYS AS IDENTITY, letter text NOT NULL, PRIMARY KEY (sink_id, id))";
@@ -31,8 +33,28 @@ const INSERT: &str = "INSERT INTO mz_wasm_sink_dead_letters (sink_id, id, letter
         unnest(string_to_array($2, ' '), string_to_array($3, chr(10))) AS letters (id, letter) \
     ON CONFLICT DO NOTHING RETURNING id";
 
-const READ: &str =
-    "SELECT id, letter FROM mz_wasm_sink_dead_letters WHERE sink_id = $1 ORDER BY position";
+/// The rows after the id `$2`, up to about 4 MB. Only the primary key has an index, so the order is not
+/// that of their positions.
+const READ_PAGE: &str = "SELECT id, position, letter FROM ( \
+        SELECT *, sum(octet_length(letter)) OVER (ORDER BY id) - octet_length(letter) AS earlier_bytes \
+        FROM (SELECT id, position, letter FROM mz_wasm_sink_dead_letters \
+            WHERE sink_id = $1 AND id > $2 ORDER BY id LIMIT 2000) AS candidates) AS page \
+    WHERE earlier_bytes < 4000000 ORDER BY id";
+
+/// Uses the primary key for each id, whatever the statistics say.
+const READ_IDS: &str = "SELECT letter FROM unnest(string_to_array($2, ' ')) AS wanted (id), \
+    LATERAL (SELECT letter FROM mz_wasm_sink_dead_letters \
+        WHERE sink_id = $1 AND id = wanted.id OFFSET 0) AS letters";
+
+const RANK: &str =
+    "SELECT count(*) FROM mz_wasm_sink_dead_letters WHERE sink_id = $1 AND position <= $2::bigint";
+
+/// Changes with every write to the table, a few seconds later at most. It has no row if the server
+/// keeps no such statistics.
+const WRITE_COUNT: &str = "SELECT n_tup_ins + n_tup_upd + n_tup_del + pg_relation_filenode(relid)::bigint \
+    FROM pg_catalog.pg_stat_all_tables WHERE relid = to_regclass('mz_wasm_sink_dead_letters') \
+        AND pg_relation_filenode(relid) IS NOT NULL AND $1 IS NOT NULL \
+        AND current_setting('track_counts')::bool AND NOT pg_is_in_recovery()";
 
 const SEARCH: &str = "SELECT letter FROM mz_wasm_sink_dead_letters \
     WHERE sink_id = $1 AND strpos(letter, $2) > 0 AND strpos(letter, $3) = 0";
@@ -82,12 +104,6 @@ const UNDEFINED_TABLE: &str = "42P01";
 
 /// The time limit for connecting, and for each statement.
 const TIMEOUT: Duration = Duration::from_secs(30);
-
-/// Keeps an insert well within that limit.
-const LETTERS_PER_INSERT: usize = 2_000;
-
-/// The pause between a worker's attempts to reach the database.
-const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Callers block, possibly on the only thread of their runtime, so connections need another one.
 static RUNTIME: LazyLock<io::Result<Runtime>> = LazyLock::new(|| {
@@ -169,8 +185,6 @@ pub struct DeadLetterTable {
     sink_id: String,
     connect: ConnectSource,
     connected: Option<(Arc<Connected>, SessionInfo)>,
-    /// The ids of the last [`Self::read`], including superseded ones.
-    read_ids: Vec<String>,
 }
 
 impl DeadLetterTable {
@@ -180,7 +194,6 @@ impl DeadLetterTable {
             sink_id,
             connect,
             connected: None,
-            read_ids: Vec::new(),
         }
     }
 
@@ -245,27 +258,111 @@ impl DeadLetterTable {
         Ok(rows.iter().filter_map(parse).collect())
     }
 
-    /// Reads all dead letters, oldest first.
+    /// Returns a number that changes soon after any sink's dead letters do, without reading one. Returns
+    /// `None` if the server cannot tell.
+    ///
+    /// # Errors
+    /// Returns an error if the server is unavailable.
+    pub fn write_count(&mut self) -> Result<Option<i64>, Error> {
+        let rows = self.query(WRITE_COUNT, &[])?;
+        Ok(rows.first().and_then(|row| row.try_get(0).ok()))
+    }
+
+    /// Indexes the sink's rows, for [`Self::for_each`] and [`Self::retain`].
     ///
     /// # Errors
     /// Returns an error if the table cannot be read, or a row is damaged.
-    pub fn read(&mut self) -> Result<Letters, Error> {
-        let rows = self.query_if_exists(READ, &[])?;
-        let column = |row: &Row, at| row.try_get::<_, String>(at).unwrap_or_else(|_| "?".into());
-        self.read_ids = rows.iter().map(|row| column(row, 0)).collect();
-        let lines: String = rows.iter().map(|row| column(row, 1) + "\n").collect();
-        Letters::parse(&lines).map_err(Error::Content)
+    pub fn index(&mut self) -> Result<Index, Error> {
+        let mut index = new_index();
+        let scanned = self.scan(|row| {
+            index.add(&row.map_err(Error::Content)?);
+            Ok(())
+        });
+        match scanned {
+            Err(Error::Content(error)) => Err(Error::Content(self.with_rank(error)?)),
+            scanned => scanned.map(|()| index),
+        }
     }
 
-    /// Atomically deletes what [`Self::read`] has seen, except for `ids`. Later rows stay.
+    /// Replaces the position in `error` by the row's number among the sink's rows.
+    fn with_rank(&mut self, mut error: ReadError) -> Result<ReadError, Error> {
+        if let ReadError::Damaged { line } | ReadError::NewerFormat { line, .. } = &mut error {
+            let rows = self.query(RANK, &[&line.to_string()])?;
+            let rank = rows.first().and_then(|row| row.try_get::<_, i64>(0).ok());
+            *line = rank.unwrap_or_default() as usize;
+        }
+        Ok(error)
+    }
+
+    /// Calls `visit` with each dead letter that `index` has seen, in no particular order.
+    ///
+    /// # Errors
+    /// Returns an error if the table cannot be read.
+    pub fn for_each(&mut self, index: &Index, mut visit: impl FnMut(Entry)) -> Result<(), Error> {
+        self.scan(|row| {
+            let letter = row
+                .ok()
+                .filter(|entry| index.is_live(entry) && !entry.displaced);
+            letter.into_iter().for_each(&mut visit);
+            Ok(())
+        })
+    }
+
+    /// Atomically deletes the superseded rows, and those that `index` has seen and `keeps` rejects.
+    /// Later rows stay.
     ///
     /// # Errors
     /// Returns an error if the table cannot be written.
-    pub fn retain(&mut self, ids: &BTreeSet<&str>) -> Result<(), Error> {
-        let read = self.read_ids.iter().map(String::as_str);
-        let removed: Vec<_> = read.filter(|id| !ids.contains(id)).collect();
-        let removed = removed.join(" ");
-        self.query_if_exists(DELETE, &[&removed]).map(drop)
+    pub fn retain(&mut self, index: &Index, keeps: impl Fn(&Entry) -> bool) -> Result<(), Error> {
+        let mut removed = Vec::new();
+        self.scan(|row| {
+            if let Ok(entry) = row
+                && (index.is_superseded(&entry) || (index.is_live(&entry) && !keeps(&entry)))
+            {
+                removed.push(entry.id);
+            }
+            Ok(())
+        })?;
+        self.delete(&removed)
+    }
+
+    /// Parses all of the sink's rows, with one page in memory at a time.
+    fn scan(
+        &mut self,
+        mut visit: impl FnMut(Result<Entry, ReadError>) -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        let mut after = String::new();
+        loop {
+            let rows = self.query_if_exists(READ_PAGE, &[&after])?;
+            for row in &rows {
+                let position = row.try_get::<_, i64>(1).unwrap_or_default();
+                let line = row.try_get::<_, &str>(2).unwrap_or_default();
+                visit(dead_letter::entry(line.trim_end(), position as usize))?;
+            }
+            match rows.last().and_then(|row| row.try_get(0).ok()) {
+                Some(id) => after = id,
+                None => return Ok(()),
+            }
+        }
+    }
+
+    fn delete(&mut self, ids: &[String]) -> Result<(), Error> {
+        self.query_if_exists(DELETE, &[&ids.join(" ")]).map(drop)
+    }
+
+    /// Returns the lines with these ids.
+    fn lines(&mut self, ids: &[String]) -> Result<Vec<String>, Error> {
+        if ids.is_empty() {
+            return Ok(Vec::new());
+        }
+        let rows = self.query_if_exists(READ_IDS, &[&ids.join(" ")])?;
+        Ok(rows.iter().filter_map(|row| row.try_get(0).ok()).collect())
+    }
+
+    /// Returns the lines about duplicated keys, without the withheld rows. The server reads all rows.
+    fn violations(&mut self) -> Result<Vec<String>, Error> {
+        let rows = self.query_if_exists(SEARCH, &[KEY_VIOLATION, WITHHELD])?;
+        Ok(rows.iter().filter_map(|row| row.try_get(0).ok()).collect())
     }
 
     /// Returns the ids that are new.
@@ -284,55 +381,6 @@ impl DeadLetterTable {
             rows => rows?,
         };
         Ok(rows.iter().filter_map(|row| row.try_get(0).ok()).collect())
-    }
-
-    /// Inserts `entries`, adds them to `index`, and deletes the superseded rows if that is due.
-    fn append(&mut self, entries: &[Entry], index: &mut Index) -> Result<(), Error> {
-        for some in entries.chunks(LETTERS_PER_INSERT) {
-            let new = self.insert(some)?;
-            for entry in some.iter().filter(|entry| new.contains(&entry.id)) {
-                index.add(entry);
-            }
-        }
-        if index.needs_compaction() {
-            *index = self.compact()?;
-        }
-        Ok(())
-    }
-
-    /// Deletes superseded rows, and returns the index of the others.
-    fn compact(&mut self) -> Result<Index, Error> {
-        let rows = self.query_if_exists(READ, &[])?;
-        let parse = |row: &Row| index::parse(row.try_get::<_, &str>(1).ok()?.as_bytes());
-        let mut all = Index::default();
-        let mut live = Index::default();
-        let mut superseded = Vec::new();
-        for entry in rows.iter().filter_map(parse) {
-            all.add(&entry);
-        }
-        for entry in rows.iter().filter_map(parse) {
-            if all.is_superseded(&entry) {
-                superseded.push(entry.id);
-            } else {
-                live.add(&entry);
-            }
-        }
-        if !superseded.is_empty() {
-            self.query(DELETE, &[&superseded.join(" ")])?;
-        }
-        Ok(live)
-    }
-
-    /// Deletes the `resolved` violations, and returns them.
-    fn clear_violations(&mut self, resolved: &ResolvedViolations) -> Result<Vec<Entry>, Error> {
-        let rows = self.query_if_exists(SEARCH, &[KEY_VIOLATION, WITHHELD])?;
-        let select = |row: &Row| resolved.select(row.try_get::<_, &str>(0).ok()?.as_bytes());
-        let entries: Vec<_> = rows.iter().filter_map(select).collect();
-        let ids: Vec<_> = entries.iter().map(|entry| entry.id.as_str()).collect();
-        if !ids.is_empty() {
-            self.query(DELETE, &[&ids.join(" ")])?;
-        }
-        Ok(entries)
     }
 
     fn query_if_exists(&mut self, sql: &'static str, values: &[&str]) -> Result<Vec<Row>, Error> {
@@ -406,122 +454,4 @@ fn block_on<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) -
         task.abort();
         Error::Unavailable(format!("no response within {TIMEOUT:?}").into())
     })
-}
-
-/// Inserts the rows that a worker rejects.
-pub struct TableDeadLetters {
-    /// With its index, once that is needed.
-    table: Mutex<(DeadLetterTable, Option<Index>)>,
-    max_bytes: u64,
-    rejections: RejectionLog,
-}
-
-impl TableDeadLetters {
-    /// Keeps up to `max_bytes` of dead letters in `table`, and logs them.
-    pub fn new(table: DeadLetterTable, max_bytes: u64, log: LogDeadLetters) -> Self {
-        Self {
-            table: Mutex::new((table, None)),
-            max_bytes,
-            rejections: RejectionLog::new(log),
-        }
-    }
-
-    /// Inserts the dead letters with these lines.
-    fn store(&self, lines: &[Vec<u8>]) -> io::Result<()> {
-        let entries: Option<Vec<_>> = lines.iter().map(|line| index::parse(line)).collect();
-        let entries = entries.ok_or(io::ErrorKind::InvalidData)?;
-        let started = Instant::now();
-        loop {
-            match self.insert(&entries) {
-                // An error stops the worker, which a switchover should not.
-                Err(Error::Unavailable(_)) if started.elapsed() < TIMEOUT => {
-                    std::thread::sleep(RETRY_INTERVAL);
-                }
-                inserted => return inserted.map_err(io::Error::other),
-            }
-        }
-    }
-
-    /// Calls `action` with the table and its index.
-    fn with_index<T>(
-        &self,
-        action: impl FnOnce(&mut DeadLetterTable, &mut Index) -> Result<T, Error>,
-    ) -> io::Result<T> {
-        let (table, known) = &mut *self.table.lock().unwrap_or_else(PoisonError::into_inner);
-        let index = match known {
-            Some(index) => index,
-            None => known.insert(table.compact().map_err(io::Error::other)?),
-        };
-        action(table, index).map_err(io::Error::other)
-    }
-
-    fn insert(&self, entries: &[Entry]) -> Result<(), Error> {
-        let (table, known) = &mut *self.table.lock().unwrap_or_else(PoisonError::into_inner);
-        let max = self.max_bytes;
-        // Commands delete rows meanwhile, so measure again before refusing.
-        let index = match known
-            .take()
-            .filter(|index| index.live_bytes_with_all(entries) <= max)
-        {
-            Some(index) => known.insert(index),
-            None => known.insert(table.compact()?),
-        };
-        let size = index.live_bytes_with_all(entries);
-        if size > max {
-            return Err(Error::Full { size, max });
-        }
-        table.append(entries, index)
-    }
-}
-
-impl DeadLetters for TableDeadLetters {
-    fn keep(&self, refused: &Refused<'_>) -> io::Result<u64> {
-        let line = refused.line(&self.rejections.log.sink_id);
-        self.store(std::slice::from_ref(&line))?;
-        self.rejections.stored(refused)?;
-        Ok(line.len() as u64)
-    }
-
-    fn keep_violations(&self, violations: &[Refused<'_>]) -> io::Result<()> {
-        for some in violations.chunks(LETTERS_PER_INSERT) {
-            let lines: Vec<_> = some
-                .iter()
-                .map(|refused| refused.line(&self.rejections.log.sink_id))
-                .collect();
-            self.store(&lines)?;
-        }
-        self.rejections.log.keep_violations(violations)
-    }
-
-    fn summarize(&self) {
-        self.rejections.summarize();
-    }
-
-    fn clear_violations(&self, resolved: &ResolvedViolations) -> io::Result<()> {
-        let (table, known) = &mut *self.table.lock().unwrap_or_else(PoisonError::into_inner);
-        // A search would read every withheld row.
-        if let Some(index) = known
-            && index.has_withheld_rows()
-            && !index.has_duplicated_keys()
-        {
-            return Ok(());
-        }
-        let deleted = table.clear_violations(resolved).map_err(io::Error::other)?;
-        if let Some(index) = known {
-            deleted.iter().for_each(|entry| index.remove(entry));
-        }
-        Ok(())
-    }
-
-    fn has_withheld_rows(&self) -> io::Result<bool> {
-        self.with_index(|_, index| Ok(index.has_withheld_rows()))
-    }
-
-    fn amend(&self, amendment: Amendment<'_>) -> io::Result<()> {
-        self.with_index(|table, index| {
-            let lines = amendment(index, &self.rejections.log.sink_id);
-            let entries = Vec::from_iter(lines.iter().filter_map(|line| index::parse(line)));
-            table.append(&entries, index)
-        })
-    }
 }

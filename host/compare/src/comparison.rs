@@ -3,6 +3,7 @@
 pub(crate) mod rejections;
 
 use std::collections::{HashMap, HashSet};
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 
 use crate::Row;
 use rejections::Rejections;
@@ -116,6 +117,33 @@ pub struct Difference {
     pub view: Option<Vec<u8>>,
     /// The target's values, encoded as in [`Row::rest`]. `None` if the target lacks the key.
     pub target: Option<Vec<u8>>,
+    /// Short digests of `view` and `target`, once [`Self::drop_values`] has emptied them.
+    pub dropped: Option<[u32; 2]>,
+}
+
+impl Difference {
+    /// Frees the memory of the values.
+    pub fn drop_values(&mut self) {
+        self.dropped = Some(self.digests());
+        for values in self.view.iter_mut().chain(&mut self.target) {
+            *values = Vec::new();
+        }
+    }
+
+    /// Returns whether the view or the target has the same values in both differences.
+    pub fn shares_values(&self, other: &Self) -> bool {
+        let mut digests = self.digests().into_iter().zip(other.digests());
+        digests.any(|(own, other)| own == other)
+    }
+
+    fn digests(&self) -> [u32; 2] {
+        let short = |values: &Option<Vec<u8>>| values.as_deref().map_or(0, digest) as u32;
+        (self.dropped).unwrap_or_else(|| [short(&self.view), short(&self.target)])
+    }
+}
+
+fn digest(values: &[u8]) -> u64 {
+    BuildHasherDefault::<DefaultHasher>::new().hash_one(values)
 }
 
 /// Compares the view and the target for a subset of keys. The caller must supply every row with one
@@ -244,6 +272,7 @@ impl Comparison {
                 let found = state.wrong.as_ref().or(last).or(state.latest.as_ref());
                 differences.push(Difference {
                     key,
+                    dropped: None,
                     fault: match (missing, extra) {
                         (0, 0) => Fault::Different,
                         (0, _) => Fault::Extra,

@@ -85,6 +85,9 @@ pub enum Access {
     Reject(u64),
 }
 
+/// Makes the dead letters of all rejected rows durable, or returns why the write must stop.
+pub type Flusher = Box<dyn FnOnce() -> Result<(), Message> + Send>;
+
 /// The rows of one batch, pulled in order. Implemented by the driver, used by the plugin.
 pub trait BatchRows: Send {
     /// Returns the metadata of the batch.
@@ -134,7 +137,7 @@ pub trait BatchRows: Send {
     }
 
     /// Stores the row at position `row` as a dead letter; the other rows may still be committed.
-    /// The dead letter is durable on return. Returns its size in bytes.
+    /// The dead letter is durable on return, or after [`Self::flusher`]. Returns its size in bytes.
     ///
     /// # Errors
     /// Returns [`PullError::NotKept`] if the dead letter could not be stored, and another
@@ -155,6 +158,11 @@ pub trait BatchRows: Send {
     ) -> Result<u64, PullError> {
         let _ = server_message;
         self.reject(row, category, message)
+    }
+
+    /// Returns the call that must precede the sink's commit, if a rejected row is not durable without it.
+    fn flusher(&self) -> Option<Flusher> {
+        None
     }
 
     /// Describes these rows if they are a piece of a leased sink's batch.

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use mz_sink_message::{Message, short_command};
+use mz_sink_message::Message;
 use serde::Deserialize;
 
 use crate::chunk::{Chunk, Value};
@@ -14,8 +14,11 @@ use crate::types::{Column, Op, Timestamp, View};
 use crate::{json, keys, text};
 
 pub mod index;
+mod selection;
 #[cfg(test)]
 mod tests;
+
+pub use selection::{Matcher, Selection, SelectionError};
 
 /// The format that this version writes, and the newest that it reads.
 pub const FORMAT: u32 = 2;
@@ -126,6 +129,15 @@ fn texts(view: &View, chunk: &Chunk, row: usize) -> BTreeMap<String, Option<Stri
     texts.collect()
 }
 
+/// Returns a hash of a put's values, or `None` for a delete.
+pub fn row_digest(view: &View, chunk: &Chunk, row: usize) -> Option<[u8; 16]> {
+    (chunk.op(row) == Op::Put).then(|| digest_of(Some(&texts(view, chunk, row))))
+}
+
+fn digest_of(values: Option<&BTreeMap<String, Option<String>>>) -> [u8; 16] {
+    index::digest(&serde_json::json!(values).to_string()).to_le_bytes()
+}
+
 /// A stored dead letter, parsed from its JSON line.
 #[derive(Clone, Debug, Deserialize)]
 pub struct Entry {
@@ -159,6 +171,9 @@ pub struct Entry {
     /// The line as it was read, without its newline.
     #[serde(skip)]
     pub line: String,
+    /// Orders the entries of one store, the oldest first.
+    #[serde(skip)]
+    pub position: u64,
 }
 
 /// The optional fields of a dead letter's JSON line. They describe the columns and the key of the
@@ -194,6 +209,11 @@ impl Entry {
             Op::Delete => self.change.op == "delete",
             Op::Put => self.change.op == "put" && self.text == Some(texts(view, chunk, row)),
         }
+    }
+
+    /// Returns the [`row_digest`] of this dead letter's change.
+    pub fn row_digest(&self) -> Option<[u8; 16]> {
+        (self.change.op == "put").then(|| digest_of(self.text.as_ref()))
     }
 
     /// Like [`Self::has_row`], but compares only the columns that both the dead letter and `view` have.
@@ -232,8 +252,6 @@ pub struct Change {
     /// The absolute multiplicity of the change, under the diff envelope.
     #[serde(rename = "n", deserialize_with = "number")]
     pub count: u64,
-    /// The row's values, by column name.
-    pub row: serde_json::Map<String, serde_json::Value>,
 }
 
 /// Deserializes a `u64` from a JSON number or a string. Values beyond 2^53 are stored as strings,
@@ -286,7 +304,37 @@ impl ReadError {
     }
 }
 
-/// The parsed contents of a dead-letter file.
+/// One line of a dead-letter file.
+#[derive(Debug)]
+pub enum Line {
+    /// A dead letter, a displacement or a tombstone, whose position is its line number.
+    Entry(Box<Entry>),
+    /// A line with nothing but whitespace.
+    Blank,
+    /// See [`Letters::fragment`].
+    Fragment(String),
+}
+
+impl Line {
+    /// Parses the line with this `number`. `text` includes the line break, if the line has one.
+    ///
+    /// # Errors
+    /// Returns a [`ReadError`] if the line is complete, but not a valid dead letter.
+    pub fn parse(text: &str, number: usize) -> Result<Self, ReadError> {
+        let line = text.trim_end_matches(['\n', '\r']);
+        if line.trim().is_empty() {
+            return Ok(Self::Blank);
+        }
+        match entry(line, number) {
+            Err(ReadError::Damaged { .. }) if !text.ends_with('\n') => {
+                Ok(Self::Fragment(line.into()))
+            }
+            entry => Ok(Self::Entry(entry?.into())),
+        }
+    }
+}
+
+/// The parsed contents of a small dead-letter file. The stores read theirs line by line instead.
 #[derive(Clone, Debug, Default)]
 pub struct Letters {
     /// The dead letters in file order, without duplicates and superseded entries.
@@ -307,20 +355,10 @@ impl Letters {
         let mut letters = Self::default();
         let mut index = index::Index::default();
         for (line, number) in text.split_inclusive('\n').zip(1..) {
-            let is_ended = line.ends_with('\n');
-            let line = line.trim_end_matches(['\n', '\r']);
-            if line.trim().is_empty() {
-                continue;
-            }
-            let entry = match entry(line, number) {
-                Err(ReadError::Damaged { .. }) if !is_ended => {
-                    letters.fragment = Some(line.into());
-                    continue;
-                }
-                entry => entry?,
-            };
-            if index.add(&entry) {
-                letters.entries.push(entry);
+            match Line::parse(line, number)? {
+                Line::Entry(entry) if index.add(&entry) => letters.entries.push(*entry),
+                Line::Entry(_) | Line::Blank => {}
+                Line::Fragment(text) => letters.fragment = Some(text),
             }
         }
         letters.entries.retain(|entry| !index.is_superseded(entry));
@@ -343,8 +381,11 @@ impl Letters {
     }
 }
 
-/// Parses one line. `number` is the line number to report in errors.
-fn entry(line: &str, number: usize) -> Result<Entry, ReadError> {
+/// Parses one line without its line break. `number` becomes the entry's position.
+///
+/// # Errors
+/// Returns a [`ReadError`] with that number if the line is not a valid dead letter.
+pub fn entry(line: &str, number: usize) -> Result<Entry, ReadError> {
     #[derive(Deserialize)]
     struct Versioned {
         format: u32,
@@ -363,80 +404,7 @@ fn entry(line: &str, number: usize) -> Result<Entry, ReadError> {
     }
     Ok(Entry {
         line: line.into(),
+        position: number as u64,
         ..entry
     })
-}
-
-/// A filter for dead letters. An entry must match every field that is set.
-#[derive(Clone, Debug, Default)]
-pub struct Selection {
-    /// Id prefixes, each of which must match exactly one dead letter. Empty matches all entries.
-    pub ids: Vec<String>,
-    /// The view name to match.
-    pub view: Option<String>,
-    /// The category to match.
-    pub category: Option<String>,
-    /// The sink id to match.
-    pub sink_id: Option<String>,
-}
-
-/// An id prefix does not identify exactly one dead letter.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
-#[error("{}", self.message())]
-pub enum SelectionError {
-    /// The prefix is empty, and so would match every id.
-    Empty,
-    /// No id starts with this prefix.
-    Unknown(String),
-    /// Several ids start with this prefix.
-    Ambiguous(String),
-}
-
-impl SelectionError {
-    /// Returns the error message with its remedy.
-    pub fn message(&self) -> Message {
-        match self {
-            Self::Empty => Message::new("an id is empty")
-                .advise_with("{} shows the ids", [short_command("dlq list")]),
-            Self::Unknown(id) => Message::new(format!("there is no dead letter {id}"))
-                .advise_with("{} shows the ids", [short_command("dlq list")]),
-            Self::Ambiguous(id) => {
-                Message::new(format!("several ids begin with {id}")).advise("use a longer prefix")
-            }
-        }
-    }
-}
-
-impl Selection {
-    /// Returns the entries that match this filter.
-    ///
-    /// # Errors
-    /// Returns a [`SelectionError`] for the first prefix that does not match exactly one id.
-    pub fn of<'a>(&self, entries: &'a [Entry]) -> Result<Vec<&'a Entry>, SelectionError> {
-        // Ignore case, because ids are hexadecimal and some programs display them in upper case.
-        let has_prefix = |entry: &Entry, prefix: &str| {
-            let head = entry.id.get(..prefix.len());
-            head.is_some_and(|head| head.eq_ignore_ascii_case(prefix))
-        };
-        for prefix in &self.ids {
-            if prefix.is_empty() {
-                return Err(SelectionError::Empty);
-            }
-            let mut matching = entries.iter().filter(|entry| has_prefix(entry, prefix));
-            match (matching.next(), matching.next()) {
-                (Some(_), None) => {}
-                (None, _) => return Err(SelectionError::Unknown(prefix.clone())),
-                (Some(_), Some(_)) => return Err(SelectionError::Ambiguous(prefix.clone())),
-            }
-        }
-        let is = |given: &Option<String>, value: &str| given.as_ref().is_none_or(|g| g == value);
-        let is_selected = |entry: &&Entry| {
-            (self.ids.is_empty() || self.ids.iter().any(|prefix| has_prefix(entry, prefix)))
-                && is(&self.view, &entry.view)
-                && is(&self.category, &entry.category)
-                && is(&self.sink_id, &entry.sink_id)
-        };
-        Ok(entries.iter().filter(is_selected).collect())
-    }
 }

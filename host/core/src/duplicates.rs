@@ -110,6 +110,11 @@ impl ResolvedViolations {
         }
     }
 
+    /// Returns the correlation keys of all selected violations, or `None` if they can have any key.
+    pub fn keys(&self) -> Option<impl Iterator<Item = &str>> {
+        (self.all_before == 0).then(|| self.unique_since.keys().map(String::as_str))
+    }
+
     /// Returns the parsed entry if the stored `line` is one of the resolved violations.
     pub fn select(&self, line: &[u8]) -> Option<Entry> {
         // Filter by substring first, which is much cheaper than parsing every line of a large

@@ -4,7 +4,9 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker, ready};
 
-use mz_sink_core::batch::{Access, BatchInfo, BatchRows, Failure, Piece, PullError, SinkError};
+use mz_sink_core::batch::{
+    Access, BatchInfo, BatchRows, Failure, Flusher, Piece, PullError, SinkError,
+};
 use mz_sink_core::chunk::Chunk;
 use mz_sink_core::dead_letter::Refused;
 use mz_sink_core::delivery::{BatchKey, DeliveryMode, Rejection};
@@ -260,10 +262,7 @@ impl BatchReader {
             server_message: rejection.server_message.as_deref(),
         };
         let letters = &self.prepare.dead_letters;
-        blocking(|| letters.keep(&refused)).map_err(|error| {
-            let cause = error.downcast::<Message>().unwrap_or_else(Message::new);
-            PullError::NotKept(cause.after("the dead-letter log cannot be written: "))
-        })
+        blocking(|| letters.keep(&refused)).map_err(|error| PullError::NotKept(not_stored(error)))
     }
 
     /// Blocks until the accessed row is available, for native sinks that do not call `poll_ready`.
@@ -283,7 +282,23 @@ impl BatchReader {
     }
 }
 
+pub(crate) fn not_stored(error: std::io::Error) -> Message {
+    let cause = match error.downcast::<Message>() {
+        Ok(message) => message,
+        Err(error) => Message::new(error),
+    };
+    cause.after("the dead-letter log cannot be written: ")
+}
+
 impl BatchRows for BatchReader {
+    fn flusher(&self) -> Option<Flusher> {
+        let letters = self.prepare.dead_letters.clone();
+        if !letters.needs_flush() {
+            return None;
+        }
+        Some(Box::new(move || letters.flush().map_err(not_stored)))
+    }
+
     fn info(&self) -> &BatchInfo {
         &self.info
     }

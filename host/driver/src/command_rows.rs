@@ -1,4 +1,4 @@
-//! The in-memory batch that an operator's command, such as a replay or a repair, writes to a sink.
+//! The batch that an operator's command, such as a replay or a repair, writes to a sink.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -28,7 +28,8 @@ use crate::writer::{WriteError, Writer};
 /// The batch that a command writes, and what has become of its rows.
 pub(crate) struct Rows {
     info: BatchInfo,
-    chunks: Vec<Arc<Chunk>>,
+    segments: Vec<Segment>,
+    spill: Spill,
     views: Arc<[View]>,
     guarantee: Guarantee,
     resync_of: Vec<u32>,
@@ -56,7 +57,8 @@ impl Rows {
     pub(crate) fn none(info: BatchInfo) -> Self {
         Self {
             info,
-            chunks: Vec::new(),
+            segments: Vec::new(),
+            spill: Spill::new(Arc::new(NoSpill)),
             views: [].into(),
             guarantee: Guarantee::Transactional,
             resync_of: Vec::new(),
@@ -77,12 +79,13 @@ impl Rows {
     pub(crate) fn new(
         _: &Admission,
         info: BatchInfo,
-        chunks: Vec<Arc<Chunk>>,
+        (segments, spill): (Vec<Segment>, Option<Spill>),
         config: &SessionConfig,
         views: &[View],
     ) -> Self {
         let mut rows = Self::none(info);
-        rows.chunks = chunks;
+        rows.segments = segments;
+        rows.spill = spill.unwrap_or(rows.spill);
         rows.views = views.into();
         rows.guarantee = config.guarantee;
         rows.refusals.sink_id = config.sink_id.clone();
@@ -93,7 +96,7 @@ impl Rows {
     /// Presents the rows, which must be of one view, as their original kind of event: snapshot,
     /// resync or change.
     pub(crate) fn present_as(&mut self, kind: EventKind) {
-        let views = self.chunks.first().map(|chunk| chunk.view);
+        let views = self.segments.first().map(|segment| segment.view);
         match kind {
             EventKind::Snapshot => self.info.snapshot_of.extend(views),
             EventKind::Resync => self.resync_of.extend(views),
@@ -114,14 +117,14 @@ impl Rows {
         let write = Write {
             info: self.info.clone(),
             views: self.views.clone(),
-            segments: self.chunks.iter().cloned().map(Segment::alone).collect(),
+            segments: self.segments.clone(),
             net: false,
             spared: Vec::new(),
             expected: expected.map(str::to_owned),
             next: next.into(),
         };
         let prepare = Prepare {
-            spill: Spill::new(Arc::new(NoSpill)),
+            spill: self.spill.clone(),
             requests: tokio::sync::mpsc::unbounded_channel().0,
             dead_letters: Arc::new(self.refusals.clone()),
             open_letters: None,
@@ -155,15 +158,26 @@ impl Rows {
         if !(mode.sends_events() || (mode.is_leased() && is_keyed)) {
             return Vec::new();
         }
-        let chunks = self.chunks.iter();
-        let rows = chunks.flat_map(|chunk| (0..chunk.rows()).map(move |row| (chunk, row)));
         let settled = lock(&self.settled).positions();
-        (rows.zip(0..))
-            .filter(|(_, position)| settled.contains(position))
-            .map(|((chunk, row), _)| {
-                (self.refusals).refusal(&self.views[chunk.view as usize], chunk, row)
-            })
-            .collect()
+        let mut refusals = Vec::new();
+        let mut positions = 0..;
+        for segment in &self.segments {
+            // Rows that cannot be read back count as not delivered.
+            let Some(chunk) = segment
+                .chunk
+                .clone()
+                .or_else(|| self.spill.read(segment.id).ok())
+            else {
+                break;
+            };
+            let view = &self.views[chunk.view as usize];
+            for (row, position) in (0..chunk.rows()).zip(&mut positions) {
+                if settled.contains(&position) {
+                    refusals.push(self.refusals.refusal(view, &chunk, row));
+                }
+            }
+        }
+        refusals
     }
 }
 
@@ -199,7 +213,7 @@ impl DeadLetters for Refusals {
     }
 }
 
-/// A command's rows are all in memory.
+/// Stands in for the disk of a command whose rows are all in memory.
 struct NoSpill;
 
 impl SpillStore for NoSpill {

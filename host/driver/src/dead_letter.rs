@@ -3,10 +3,13 @@
 
 mod appender;
 mod file;
+mod pending;
 mod summary;
+mod tally;
+mod violations;
 mod withheld;
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 use std::hash::BuildHasher as _;
 use std::io::{self};
 use std::path::Path;
@@ -26,12 +29,21 @@ use mz_sink_message::Message;
 
 use appender::Appender;
 pub use file::{LetterFile, LetterFileError};
+pub use pending::Pending;
 pub use summary::RejectionLog;
+pub use tally::Tally;
+pub use violations::ViolationLines;
 pub(crate) use withheld::WithheldRows;
 
 use crate::disk::blocking;
 use crate::mutex::lock;
 use crate::progress::Progress;
+use crate::spill_map::SpillMap;
+
+/// Creates an empty index whose memory does not follow the number of dead letters.
+pub fn new_index() -> Index {
+    Index::new(SpillMap::default())
+}
 
 /// Derives tombstones and displacements, which are not dead letters themselves, from a store's index
 /// and sink id.
@@ -44,6 +56,28 @@ pub trait DeadLetters: Send + Sync {
     /// # Errors
     /// Returns an error if the row could not be stored. The batch must not be committed then.
     fn keep(&self, refused: &Refused<'_>) -> io::Result<u64>;
+
+    /// Like [`Self::keep`], but the row may be durable only after [`Self::flush`].
+    ///
+    /// # Errors
+    /// Returns an error if this row or an earlier one could not be stored.
+    fn keep_until_flush(&self, refused: &Refused<'_>) -> io::Result<u64> {
+        self.keep(refused)
+    }
+
+    /// Makes all accepted rows durable.
+    ///
+    /// # Errors
+    /// Returns an error if a row could not be stored. The batch must not be committed then.
+    fn flush(&self) -> io::Result<()> {
+        Ok(())
+    }
+
+    /// Whether [`Self::keep`] leaves the durability to [`Self::flush`]. That is safe only if the host
+    /// flushes before each call with which the sink can commit.
+    fn needs_flush(&self) -> bool {
+        false
+    }
 
     /// Like [`Self::keep`] for a list of key violations, which are the duplicated keys or the
     /// withheld rows of one view.
@@ -83,8 +117,8 @@ pub trait DeadLetters: Send + Sync {
 
 /// Knows which dead letters are *open*, because no later change has delivered their key.
 pub trait OpenLetters: Send + Sync {
-    /// Removes the `letters` that are not open. May block.
-    fn retain_open(&self, letters: &mut Vec<Entry>);
+    /// Returns a test for whether a dead letter is open now. May block.
+    fn filter(&self) -> Box<dyn Fn(&Entry) -> bool + '_>;
 
     /// Begins an attempt at a batch that has rows or snapshots.
     fn begin(self: Arc<Self>, views: &[View], info: &BatchInfo) -> BoxFuture<'static, ()>;
@@ -165,6 +199,7 @@ pub struct FileDeadLetters {
     file: Mutex<Appender>,
     /// The maximum total size of the live (not superseded) dead letters, in bytes.
     max_bytes: u64,
+    pending: Pending,
     rejections: RejectionLog,
 }
 
@@ -179,6 +214,7 @@ impl FileDeadLetters {
         Ok(Self {
             file: Mutex::new(Appender::open(path)?),
             max_bytes,
+            pending: Pending::default(),
             rejections: RejectionLog::new(log),
         })
     }
@@ -187,10 +223,23 @@ impl FileDeadLetters {
 impl DeadLetters for FileDeadLetters {
     fn keep(&self, refused: &Refused<'_>) -> io::Result<u64> {
         let line = refused.line(&self.rejections.log.sink_id);
-        let mut file = lock(&self.file);
-        file.append(&line, self.max_bytes)?;
+        self.pending.push(&line);
+        self.flush()?;
         self.rejections.stored(refused)?;
         Ok(line.len() as u64)
+    }
+
+    fn keep_until_flush(&self, refused: &Refused<'_>) -> io::Result<u64> {
+        let line = refused.line(&self.rejections.log.sink_id);
+        if self.pending.push(&line) {
+            self.flush()?;
+        }
+        self.rejections.stored(refused)?;
+        Ok(line.len() as u64)
+    }
+
+    fn flush(&self) -> io::Result<()> {
+        (self.pending).flush(|lines| lock(&self.file).append(lines, self.max_bytes))
     }
 
     fn keep_violations(&self, violations: &[Refused<'_>]) -> io::Result<()> {
@@ -232,6 +281,9 @@ pub(crate) struct Counted {
     /// False once the store has no withheld row or has failed to tell, so that the writes of a sink
     /// without duplicated keys do not depend on the store.
     pub(crate) may_have_withheld_rows: AtomicBool,
+    /// The rows of each category that count only once they are flushed, because a changed count makes
+    /// the monitor read the store.
+    pub(crate) unflushed: Mutex<BTreeMap<String, u64>>,
 }
 
 impl DeadLetters for Counted {
@@ -255,8 +307,27 @@ impl DeadLetters for Counted {
                 return Ok(0);
             }
         }
-        self.progress.dead_lettered(refused.category);
+        if self.needs_flush() {
+            *lock(&self.unflushed)
+                .entry(refused.category.into())
+                .or_default() += 1;
+        } else {
+            self.progress.dead_lettered(refused.category);
+        }
         Ok(bytes)
+    }
+
+    fn flush(&self) -> io::Result<()> {
+        let counts = std::mem::take(&mut *lock(&self.unflushed));
+        self.kept_by.flush()?;
+        for (category, count) in counts {
+            (0..count).for_each(|_| self.progress.dead_lettered(&category));
+        }
+        Ok(())
+    }
+
+    fn needs_flush(&self) -> bool {
+        self.kept_by.needs_flush()
     }
 
     fn keep_violations(&self, violations: &[Refused<'_>]) -> io::Result<()> {

@@ -16,7 +16,7 @@ mod pieces;
 use std::future::poll_fn;
 use std::sync::Arc;
 
-use mz_sink_core::batch::{Access, BatchRows, SinkError};
+use mz_sink_core::batch::{Access, BatchRows, Failure, SinkError};
 use mz_sink_core::chunk::Chunk;
 use mz_sink_core::delivery::{Origin, Pass, Settled};
 use mz_sink_core::ledger::{self, Plan, Report};
@@ -27,7 +27,7 @@ use tokio::sync::oneshot;
 use tracing::Instrument as _;
 use tracing::field::DisplayValue;
 
-use crate::batch::{BatchReader, Prepare, lost};
+use crate::batch::{BatchReader, Prepare, lost, not_stored};
 use crate::dead_letter::OpenLetters;
 use crate::ledger::{Error, Follower, Ledger};
 use crate::other_rows::Leftovers;
@@ -134,6 +134,8 @@ impl<S: Sink> Delivery<'_, S> {
         let commit = self.sink.write(Box::new(rows), expected, next);
         let follower = self.ledger.as_deref_mut().zip(follower);
         let written = follow(commit.instrument(span), follower, write, prepare).await;
+        // The retry of a failed write need not reject the same rows again.
+        let written = flush_rejections(prepare).and(written);
         let is_settled = |position| written.is_ok() || prepare.settled().contains(position);
         if let Some(ledger) = &mut self.ledger {
             ledger.confirm_replayed(write, is_settled).await;
@@ -244,6 +246,16 @@ impl<S: Sink> Delivery<'_, S> {
         };
         Ok(follow(drain, Some(ledger).zip(follower), write, prepare).await?)
     }
+}
+
+fn flush_rejections(prepare: &Prepare) -> Result<(), SinkError> {
+    prepare.dead_letters.flush().map_err(|error| {
+        SinkError::Limit(Failure {
+            code: "dead-letter".into(),
+            message: not_stored(error),
+            retry_after_ms: None,
+        })
+    })
 }
 
 /// Awaits `consume`, while the ledger records the rows that its `follower` sees.

@@ -39,6 +39,7 @@ mod sink;
 mod sink_task;
 mod source;
 mod spill;
+pub mod spill_map;
 mod spill_total;
 pub mod state;
 mod steer;
@@ -53,7 +54,9 @@ pub use claim::Gate;
 pub use claim::LeaseTerms;
 pub use command::CommandFailure;
 pub use cursor::{Consumer, PresentRead, plan_ranges};
-pub use dead_letter::{Amendment, OpenLetters, RejectionLog};
+pub use dead_letter::{
+    Amendment, OpenLetters, Pending, RejectionLog, Tally, ViolationLines, new_index,
+};
 pub use dead_letter::{DeadLetters, FileDeadLetters, LetterFile, LetterFileError, LogDeadLetters};
 pub use holds::{HistoryHolds, HoldLease};
 pub use live::{LiveFailure, tail};

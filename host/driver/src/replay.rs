@@ -3,6 +3,7 @@
 mod prefetch;
 mod prepare;
 mod read;
+mod spilled;
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -13,13 +14,14 @@ use mz_sink_core::checkpoint::Checkpoint;
 use mz_sink_core::dead_letter::Entry;
 use mz_sink_core::delivery::Origin;
 use mz_sink_core::pairing;
+use mz_sink_core::release::Segment;
 use mz_sink_core::session::{SessionConfig, SessionError};
 use mz_sink_message::Message;
 use mz_sink_replay::events::EventKind;
 use mz_sink_replay::follow_up::{self, FollowUps};
 use mz_sink_replay::plan::for_current_rows;
 use mz_sink_replay::read::ReplayOptions;
-use mz_sink_replay::{ReplayError, Replayed, Writes};
+use mz_sink_replay::{Entries, ReplayError, Replayed, Writes};
 use tokio::sync::Mutex;
 
 use crate::budget::BudgetShare;
@@ -30,10 +32,12 @@ use crate::dead_letter::DeadLetters;
 use crate::open::{Inspection, Opened, admit, inspect_any_environment, open};
 use crate::sink::{Page, ReadBack, Sink};
 use crate::source::Source;
+use crate::spill::{Spill, SpillStore};
 use crate::writer::Writer;
 use prefetch::Prefetch;
 use prepare::prepare;
 use read::read_all;
+use spilled::SpilledRows;
 
 /// Why a replay failed. A leased sink or an event sink may have delivered some of the rows.
 #[derive(Debug, thiserror::Error)]
@@ -77,6 +81,8 @@ pub struct RepairHooks<'a, C> {
     pub prefetch_sources: Vec<C>,
     /// The share of the memory budget for reading whole views, if workers use the same budget.
     pub budget: Option<BudgetShare>,
+    /// Takes the rows of a large repair, which otherwise stay in memory.
+    pub spill: Option<Arc<dyn SpillStore>>,
     /// Receives the results for the rows that were delivered before a failure.
     pub delivered: Option<&'a mut Vec<Replayed>>,
 }
@@ -88,6 +94,7 @@ impl<C> Default for RepairHooks<'_, C> {
             pause: None,
             prefetch_sources: Vec::new(),
             budget: None,
+            spill: None,
             delivered: None,
         }
     }
@@ -114,8 +121,17 @@ pub async fn replay(
         config,
         options,
         read_page: |_, _, _| Box::pin(async { Ok(None) }),
+        spilled: None,
     };
-    let outcome = attempt(source, sink, &job, seed, entries, RepairHooks::default()).await;
+    let outcome = attempt(
+        source,
+        sink,
+        &job,
+        seed,
+        entries.into(),
+        RepairHooks::default(),
+    )
+    .await;
     sink.close().await;
     source.disconnect().await;
     outcome
@@ -131,7 +147,7 @@ pub async fn rewrite<C: Source, S: ReadBack>(
     sink: &mut S,
     config: &SessionConfig,
     seed: u64,
-    entries: Vec<Entry>,
+    entries: impl Into<Entries>,
     options: ReplayOptions,
     hooks: RepairHooks<'_, C>,
 ) -> Result<Vec<Replayed>, ReplayFailure> {
@@ -140,8 +156,9 @@ pub async fn rewrite<C: Source, S: ReadBack>(
         config,
         options,
         read_page: |writer, view, after| Box::pin(writer.rows(view, after, PAGE_ROWS)),
+        spilled: hooks.spill.clone().map(SpilledRows::new),
     };
-    let outcome = attempt(source, sink, &job, seed, entries, hooks).await;
+    let outcome = attempt(source, sink, &job, seed, entries.into(), hooks).await;
     sink.close().await;
     source.disconnect().await;
     outcome
@@ -153,6 +170,13 @@ struct Job<'a, S> {
     options: ReplayOptions,
     /// Reads a page of a view's rows back from the target.
     read_page: for<'w> fn(&'w mut Writer<'_, S>, u32, Option<Vec<u8>>) -> PageFuture<'w>,
+    spilled: Option<SpilledRows>,
+}
+
+impl<S> Job<'_, S> {
+    fn spill(&self) -> Option<Spill> {
+        self.spilled.as_ref().map(|rows| rows.spill.clone())
+    }
 }
 
 /// Resolves to `None` if the sink cannot read its target back.
@@ -163,7 +187,7 @@ async fn attempt<C: Source, S: Sink>(
     sink: &mut S,
     job: &Job<'_, S>,
     seed: u64,
-    mut entries: Vec<Entry>,
+    mut entries: Entries,
     mut hooks: RepairHooks<'_, C>,
 ) -> Result<Vec<Replayed>, ReplayFailure> {
     let config = job.config;
@@ -296,29 +320,31 @@ impl<S: Sink> GroupWrite<'_, '_, S> {
         let writer = &mut *self.writer;
         let job = self.job;
         let opened = self.opened;
-        let chunks = Vec::from_iter(replayed.iter().flat_map(|group| group.rows.clone()));
+        let mut segments = Vec::from_iter(replayed.iter().flat_map(Replayed::segments));
         let form = replayed.first().and_then(|group| group.events.as_ref());
         let mut views = opened.views.clone();
-        if let Some((form, chunk)) = form.zip(chunks.first()) {
-            views[chunk.view as usize] = form.view.clone();
+        if let Some((form, segment)) = form.zip(segments.first()) {
+            views[segment.view as usize] = form.view.clone();
         }
         writer.switch_views(&views).await?;
-        let chunks: Vec<_> = match form {
-            // These are the view's current rows, not original events, so their kind of change is
-            // unknown. This happens, for example, if the dead letters predate the sink's use of
-            // previous rows.
-            None if job.options.pairs_rows && !replayed.iter().any(|group| group.is_paired) => {
-                chunks
-                    .iter()
-                    .map(|chunk| pairing::of_unknown_kind(chunk).into())
-                    .collect()
-            }
-            _ => chunks,
-        };
+        // These are the view's current rows, not original events, so their kind of change is unknown.
+        // This happens, for example, if the dead letters predate the sink's use of previous rows.
+        if form.is_none() && job.options.pairs_rows && !replayed.iter().any(|group| group.is_paired)
+        {
+            let chunks = replayed.iter().flat_map(|group| &group.rows);
+            let paired = chunks.map(|chunk| Segment::alone(pairing::of_unknown_kind(chunk).into()));
+            segments = paired.collect();
+        }
         let entries = replayed.iter().flat_map(|group| &group.entries);
         let config = for_current_rows(job.config, job.options, entries);
-        let info = claim.writes.info(&chunks);
-        let mut rows = Rows::new(&opened.admission, info, chunks, &config, &views);
+        let info = claim.writes.info(&segments);
+        let mut rows = Rows::new(
+            &opened.admission,
+            info,
+            (segments, job.spill()),
+            &config,
+            &views,
+        );
         if !replayed.iter().any(Replayed::is_repair) {
             rows.origin = Origin::Replay;
         }

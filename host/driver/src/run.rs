@@ -165,6 +165,7 @@ impl<B: RowBlock> Run<B> {
                 waiting: (mode.is_leased() && config.envelope == Envelope::Upsert)
                     .then(Mutex::default),
                 may_have_withheld_rows: mode.sends_events().into(),
+                unflushed: Default::default(),
             }),
         };
         let sources = sources

@@ -6,4 +6,4 @@ mod read;
 mod replace;
 
 pub use read::{read, read_text, without_bom};
-pub use replace::{Durability, Mode, PARTIAL_PREFIX, replace};
+pub use replace::{Durability, Mode, PARTIAL_PREFIX, replace, replace_exclusively, replace_with};

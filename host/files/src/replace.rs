@@ -5,6 +5,8 @@ use std::io::{self, Read};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
+use tempfile::Builder;
+
 /// The names of temporary files begin with this prefix. A crash can leave such a file behind.
 pub const PARTIAL_PREFIX: &str = ".partial-";
 
@@ -39,28 +41,78 @@ pub fn replace(
     mode: Mode,
     durability: Durability,
 ) -> io::Result<()> {
+    let fill = |file: &mut File| io::copy(&mut content, file).map(drop);
+    replace_with(path, fill, mode, durability).map(drop)
+}
+
+/// Like [`replace`], with content that `fill` writes. Returns the new file, which keeps any lock
+/// that `fill` has taken.
+///
+/// # Errors
+/// Returns the error of `fill`, or one of those of [`replace`].
+pub fn replace_with(
+    path: &Path,
+    fill: impl FnOnce(&mut File) -> io::Result<()>,
+    mode: Mode,
+    durability: Durability,
+) -> io::Result<File> {
+    replace_through(
+        Builder::new().prefix(PARTIAL_PREFIX),
+        path,
+        fill,
+        mode,
+        durability,
+    )
+}
+
+/// Like [`replace_with`], for a caller whose lock excludes all other writers of `path`. The temporary
+/// file is always `PATH.new`, so the next call removes one that a crash has left.
+///
+/// # Errors
+/// Returns the errors of [`replace_with`].
+pub fn replace_exclusively(
+    path: &Path,
+    fill: impl FnOnce(&mut File) -> io::Result<()>,
+    mode: Mode,
+) -> io::Result<()> {
+    let temporary = path.with_added_extension("new");
+    if temporary.is_symlink() || temporary.exists() {
+        std::fs::remove_file(&temporary)?;
+    }
+    let name = temporary.file_name().unwrap_or_default();
+    let mut builder = Builder::new();
+    builder.prefix(name).rand_bytes(0);
+    replace_through(&mut builder, path, fill, mode, Durability::Synced).map(drop)
+}
+
+fn replace_through(
+    temporary: &mut Builder<'_, '_>,
+    path: &Path,
+    fill: impl FnOnce(&mut File) -> io::Result<()>,
+    mode: Mode,
+    durability: Durability,
+) -> io::Result<File> {
     // A rename cannot cross file systems, so the temporary file is beside its destination.
     let folder = path.with_file_name(".");
     let initial_mode = match mode {
         Mode::Default => 0o666,
         Mode::Private | Mode::Exact(_) => 0o600,
     };
-    let mut file = tempfile::Builder::new()
-        .prefix(PARTIAL_PREFIX)
+    let mut file = temporary
         .permissions(Permissions::from_mode(initial_mode))
         .tempfile_in(&folder)?;
-    io::copy(&mut content, file.as_file_mut())?;
+    fill(file.as_file_mut())?;
     if let Mode::Exact(permissions) = mode {
         file.as_file().set_permissions(permissions)?;
     }
     if durability == Durability::Synced {
         file.as_file().sync_all()?;
     }
-    file.persist(path)?;
+    let file = file.persist(path)?;
     if durability == Durability::Synced {
         File::open(folder)?.sync_all()?;
     }
-    Ok(())
+    Ok(file)
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ mod requests;
 mod responses;
 mod wasi_table;
 
+use mz_sink_core::batch::Flusher;
 use mz_sink_message::Message;
 use wasmtime::component::ResourceTable;
 
@@ -35,6 +36,8 @@ pub struct HostState {
     pub(crate) wasi: WasiTable,
     /// Covers the last host call's result, which is copied to the guest after that call returns.
     pub(crate) result_permit: Permit,
+    /// Present while rows that the guest has rejected are not durable yet.
+    pub(crate) flusher: Option<Flusher>,
 }
 
 impl HostState {
@@ -44,6 +47,7 @@ impl HostState {
             reporter: Reporter::new(account.clone()),
             wasi: WasiTable::new(&account),
             result_permit: account.budget.nothing(),
+            flusher: None,
             account,
         }
     }
@@ -66,6 +70,21 @@ impl HostState {
     /// The fault injector, if any. Every call to a target must go through it.
     pub fn interposer(&self) -> Interposed {
         self.account.interposer.clone()
+    }
+
+    /// Returns whether [`Self::flush_rejections`] has anything to do.
+    pub fn has_unflushed_rejections(&self) -> bool {
+        self.flusher.is_some()
+    }
+
+    /// Makes the rows that the guest has rejected durable. The runtime defers that only for a sink
+    /// whose every way to commit calls this first.
+    ///
+    /// # Errors
+    /// Returns an error that stops the guest if a row cannot be stored.
+    pub fn flush_rejections(&mut self) -> wasmtime::Result<()> {
+        let flushed = self.flusher.take().map_or(Ok(()), |flush| flush());
+        Ok(flushed.map_err(crate::state::Stop::NotKept)?)
     }
 
     /// Records the usage of a limit.

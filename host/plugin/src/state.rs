@@ -137,6 +137,7 @@ impl State {
     /// Ends a call: whatever the guest left open is closed.
     pub(crate) fn end_call(&mut self) {
         self.batch = None;
+        self.host.flusher = None;
         self.capabilities.end_call();
         if let Some(wasi) = &self.wasi {
             wasi.flush();

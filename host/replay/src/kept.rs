@@ -25,10 +25,20 @@ pub fn wrong_row(
     let mut rows = Chunk::new(0, view.columns.iter().map(|c| &c.ty));
     push(&mut rows, view, Envelope::Upsert, &key, 0, "delete").ok()?;
     let name = keys::correlation_key(sink_id, view, &rows, 0);
-    Some(Entry {
+    Some(wrong_entry(sink_id, &view.name, name, key))
+}
+
+/// Creates the [`wrong_row`] whose correlation key is `name`.
+pub(super) fn wrong_entry(
+    sink_id: &str,
+    view: &str,
+    name: String,
+    key: BTreeMap<String, Option<String>>,
+) -> Entry {
+    Entry {
         id: name.clone(),
         sink_id: sink_id.into(),
-        view: view.name.clone(),
+        view: view.into(),
         key: name,
         category: WRONG.into(),
         message: "the row in the target is not that of the view".into(),
@@ -37,14 +47,14 @@ pub fn wrong_row(
             ordinal: 0,
             op: "delete".into(),
             count: 1,
-            row: serde_json::Map::new(),
         },
         snapshot: false,
         event: false,
         displaced: false,
         text: Some(key),
         line: String::new(),
-    })
+        position: 0,
+    }
 }
 
 /// Returns the normalized key of `entry` if it is a [`wrong_row`] marked as a put, which means that

@@ -3,6 +3,7 @@
 mod aliases;
 mod first_rows;
 mod key_filter;
+mod selected;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,12 +18,16 @@ use mz_sink_core::types::{Envelope, Frontier, Op, Timestamp, View};
 use mz_sink_core::{keys, netting};
 
 use crate::follow_up::is_placeholder;
-use crate::{ReplayError, Replayed, Stays, kept};
+use crate::{Entries, ReplayError, Replayed, Stays, kept};
 use aliases::Aliases;
 pub(crate) use first_rows::FirstRows;
+use selected::SelectedKeys;
 
 /// The ordinal of the first row that follows an outdated event. No timestamp has so many changes.
 const FOLLOW_UP_ORDINAL: u32 = 1 << 30;
+
+/// The size from which the rows of a repair leave the memory.
+const SEGMENT_BYTES: usize = 1 << 20;
 
 /// Determines the rows to write for the selected dead letters of one view.
 #[derive(Debug)]
@@ -44,21 +49,19 @@ pub struct ViewReplay {
     pub(crate) progress: Frontier,
     /// Whether the stream has had a change after its snapshot.
     has_changes: bool,
-    entries: Vec<Entry>,
-    /// The correlation keys for which no row of the view has been read yet.
-    missing: BTreeSet<String>,
-    /// The correlation keys to replay. The value is true if a change at the last committed timestamp
-    /// may be written: it is the dead letter, or it must follow an outdated event.
-    selected: BTreeMap<String, bool>,
-    /// Maps normalized keys to indexes into `entries`. Used only when repairing a target with typed
-    /// values, because a key read back from such a target may have lost array bounds or a JSON
+    entries: Entries,
+    selected: SelectedKeys,
+    /// Maps normalized keys to the correlation keys of their entries. Used only when repairing a target
+    /// with typed values, because a key read back from such a target may have lost array bounds or a JSON
     /// null.
-    inexact: BTreeMap<Vec<Option<String>>, usize>,
+    inexact: BTreeMap<Vec<Option<String>>, String>,
     aliases: Aliases,
     /// The keys that have a key-violation dead letter at the last committed timestamp. They are
     /// tracked here because the upsert stream shows such a duplicate as an ordinary update.
     just_duplicated: BTreeSet<String>,
     rows: Chunk,
+    /// The number of rows that [`Self::take_rows`] has returned.
+    taken_rows: u32,
     stays: BTreeMap<String, Stays>,
     /// The keys in `stays` whose first rows are in `rows` all the same, to follow replayed events.
     followed: BTreeSet<String>,
@@ -75,25 +78,28 @@ impl ViewReplay {
         view: &View,
         envelope: Envelope,
         frontier: Frontier,
-        entries: Vec<Entry>,
+        entries: impl Into<Entries>,
     ) -> Result<Self, ReplayError> {
+        let entries = entries.into();
         let last = resume_as_of(frontier);
-        let mut selected = BTreeMap::new();
+        let mut selected = SelectedKeys::default();
         let mut inexact = BTreeMap::new();
-        for (at, entry) in entries.iter().enumerate() {
-            inexact.extend(kept::inexact_key(view, entry).map(|key| (key, at)));
+        let mut aliases = Aliases::default();
+        let mut just_duplicated = BTreeSet::new();
+        for entry in entries.iter() {
             let time = entry.change.time;
             if time >= frontier {
                 return Err(ReplayError::TooEarly { frontier, time });
             }
-            *selected.entry(entry.key.clone()).or_default() |=
-                time == last || is_placeholder(entry);
+            selected.add(&entry.key, time == last || is_placeholder(&entry));
+            inexact.extend(kept::inexact_key(view, &entry).map(|key| (key, entry.key.clone())));
+            aliases.add(view, &entry);
+            if entry.category == KEY_VIOLATION && time == last {
+                just_duplicated.insert(entry.key.clone());
+            }
         }
-        let just_duplicated = entries
-            .iter()
-            .filter(|entry| entry.category == KEY_VIOLATION && entry.change.time == last);
         Ok(Self {
-            just_duplicated: just_duplicated.map(|entry| entry.key.clone()).collect(),
+            just_duplicated,
             sink_id: sink_id.into(),
             index,
             envelope,
@@ -104,10 +110,10 @@ impl ViewReplay {
             started: false,
             progress: 0,
             has_changes: false,
-            missing: selected.keys().cloned().collect(),
             selected,
             inexact,
-            aliases: Aliases::new(view, &entries),
+            aliases,
+            taken_rows: 0,
             rows: Chunk::new(index, view.columns.iter().map(|c| &c.ty)),
             view: view.clone(),
             entries,
@@ -170,15 +176,14 @@ impl ViewReplay {
             self.rows.pop();
             return Ok(());
         }
-        let Some(refused_last) = self.selected.get(&key) else {
+        let Some(refused_last) = self.selected.find(&key) else {
             self.rows.pop();
             return Ok(());
         };
-        self.missing.remove(&key);
         let is_violation =
             is_violation || (time == self.last && self.just_duplicated.contains(&key));
         let was_violation = self.stays.contains_key(&key);
-        let may_replace = *refused_last || self.ignores_timestamps;
+        let may_replace = refused_last || self.ignores_timestamps;
         let stays = match time < self.last {
             true => None,
             // The key cannot be replayed yet in two cases. First, the target may already hold a row
@@ -201,17 +206,35 @@ impl ViewReplay {
     /// normalization. This applies to the entries that a repair creates.
     fn resolve_inexact(&mut self, key: &str, row: usize) {
         if !self.inexact.is_empty()
-            && !self.selected.contains_key(key)
-            && let Some(normal) = normal_key(&self.view, keys::key(&self.view, &self.rows, row))
-            && let Some(&at) = self.inexact.get(&normal)
+            && self.selected.may_write_last(key).is_none()
+            && let values = keys::key(&self.view, &self.rows, row)
+            && let Some(normal) = normal_key(&self.view, values.clone())
+            && let Some(name) = self.inexact.get(&normal)
         {
-            let mut entry = self.entries[at].clone();
-            self.missing.remove(&entry.key);
-            entry.id = key.into();
-            entry.key = key.into();
-            self.entries.push(entry);
-            self.selected.insert(key.into(), false);
+            self.selected.find(name);
+            self.selected.add(key, false);
+            let text = self.view.key_names().into_iter().zip(values).collect();
+            let mut entry = kept::wrong_entry(&self.sink_id, &self.view.name, key.into(), text);
+            entry.change.op = "put".into();
+            self.entries.letters.push(entry);
         }
+    }
+
+    /// Returns the rows of a repair's snapshot once they are worth a segment, so that the caller can keep
+    /// them on disk. Some may turn out to be [outdated](Replayed::outdated).
+    pub(crate) fn take_rows(&mut self) -> Option<Chunk> {
+        if self.entries.wrong.is_empty() || self.has_changes || self.rows.byte_len() < SEGMENT_BYTES
+        {
+            return None;
+        }
+        let empty = self.rows.empty_like();
+        let mut rows = std::mem::replace(&mut self.rows, empty);
+        rows.timestamps.fill(self.last);
+        for ordinal in &mut rows.ordinals {
+            *ordinal = self.taken_rows;
+            self.taken_rows += 1;
+        }
+        Some(rows)
     }
 
     /// Returns the rows to write and the dead letters that must remain. Call this after the whole
@@ -224,36 +247,56 @@ impl ViewReplay {
             return Err(StreamError::EndedBeforeStart.into());
         }
         let entries = std::mem::take(&mut self.entries);
+        let mut outdated = BTreeSet::new();
         let chunks = match self.envelope {
             Envelope::Upsert => {
-                self.keep_absent(&entries);
+                outdated = self.outdated();
+                self.keep_absent(&entries.letters);
                 self.delete_missing(&entries);
-                self.one_row_per_key(&entries)
+                self.one_row_per_key(&entries.letters)
             }
             Envelope::Diff => {
-                self.repeat_changes(&entries);
+                self.repeat_changes(&entries.letters);
                 vec![self.rows]
             }
         };
-        let mut replayed = Replayed::new(self.index, entries, chunks, self.stays);
+        let mut replayed = Replayed::new(self.index, entries.letters, chunks, self.stays);
+        replayed.wrong = entries.wrong;
+        replayed.outdated = outdated;
         replayed.add_aliases(self.aliases.found);
         Ok(replayed)
+    }
+
+    /// Returns the keys whose rows from [`Self::take_rows`] must not be written.
+    fn outdated(&self) -> BTreeSet<String> {
+        if self.taken_rows == 0 {
+            return BTreeSet::new();
+        }
+        let changes = (0..self.rows.rows()).filter(|row| self.rows.timestamps[*row] > self.as_of);
+        let key = |row| keys::correlation_key(&self.sink_id, &self.view, &self.rows, row);
+        changes.map(key).chain(self.stays.keys().cloned()).collect()
     }
 
     /// Returns the latest row of each replayable key. Sets the timestamp of every row to the last
     /// committed timestamp.
     fn one_row_per_key(&mut self, entries: &[Entry]) -> Vec<Chunk> {
         let mut rows = self.rows.empty_like();
-        for row in 0..self.rows.rows() {
-            let key = keys::correlation_key(&self.sink_id, &self.view, &self.rows, row);
+        let read = std::mem::replace(&mut self.rows, rows.clone());
+        for row in 0..read.rows() {
+            let key = keys::correlation_key(&self.sink_id, &self.view, &read, row);
             if !self.stays.contains_key(&key) || self.followed.contains(&key) {
-                rows.push_from(&self.rows, row);
+                rows.push_from(&read, row);
             }
         }
+        drop(read);
         let mut chunks = netting::net(&[Arc::new(rows)], &self.view.key);
         // A row that follows an outdated event must not have the idempotency key of the key's last event.
         let follows_events = entries.iter().any(is_placeholder);
-        let first = if follows_events { FOLLOW_UP_ORDINAL } else { 0 };
+        let first = if follows_events {
+            FOLLOW_UP_ORDINAL
+        } else {
+            self.taken_rows
+        };
         for (slot, ordinal) in chunks.iter_mut().flat_map(|c| &mut c.ordinals).zip(first..) {
             *slot = ordinal;
         }
@@ -266,17 +309,16 @@ impl ViewReplay {
     /// leftover, and a rejected row if the target is meant to keep such rows. Writing the latter back
     /// could overwrite a later version of its row.
     fn keep_absent(&mut self, entries: &[Entry]) {
-        let mut absent = self.missing.clone();
-        // The stream shows a key that has left after its snapshot as a delete.
-        for row in (0..self.rows.rows()).filter(|row| self.rows.op(*row) == Op::Delete) {
-            absent.insert(keys::correlation_key(
-                &self.sink_id,
-                &self.view,
-                &self.rows,
-                row,
-            ));
+        if entries.is_empty() {
+            return;
         }
-        for entry in entries.iter().filter(|entry| absent.contains(&entry.key)) {
+        // The stream shows a key that has left after its snapshot as a delete.
+        let deletes = (0..self.rows.rows()).filter(|row| self.rows.op(*row) == Op::Delete);
+        let key = |row| keys::correlation_key(&self.sink_id, &self.view, &self.rows, row);
+        let deleted = BTreeSet::from_iter(deletes.map(key));
+        let is_absent =
+            |entry: &&Entry| self.selected.is_missing(&entry.key) || deleted.contains(&entry.key);
+        for entry in Vec::from_iter(entries.iter().filter(is_absent)) {
             let stays = if entry.category == POSSIBLE_LEFTOVER {
                 Stays::PossibleLeftover
             } else if self.keeps_deleted_rows && kept::has_row(entry) {
@@ -284,19 +326,20 @@ impl ViewReplay {
             } else {
                 continue;
             };
-            self.missing.remove(&entry.key);
+            self.selected.find(&entry.key);
             self.stays.insert(entry.key.clone(), stays);
         }
     }
 
     /// Adds a delete for each key that the view no longer has.
-    fn delete_missing(&mut self, entries: &[Entry]) {
-        // Collect in reverse, so that the first entry of each key is kept.
-        let by_key = BTreeMap::from_iter(entries.iter().rev().map(|entry| (&entry.key, entry)));
-        for key in std::mem::take(&mut self.missing) {
-            let Some(entry) = by_key.get(&key) else {
+    fn delete_missing(&mut self, entries: &Entries) {
+        for entry in entries.iter() {
+            // Only the first entry of each key counts.
+            if !self.selected.is_missing(&entry.key) {
                 continue;
-            };
+            }
+            self.selected.find(&entry.key);
+            let key = entry.key.clone();
             let at = self.rows.rows();
             let rows = &mut self.rows;
             let view = &self.view;
@@ -313,7 +356,7 @@ impl ViewReplay {
                 self.rows.pop();
                 self.stays.insert(key, Stays::OtherColumns);
             } else {
-                self.delete_old_spelling(entry);
+                self.delete_old_spelling(&entry);
             }
         }
     }

@@ -14,6 +14,7 @@
 //! Like the protocol, this crate must not contain I/O, async, a clock or randomness.
 
 mod counted;
+mod entries;
 mod error;
 mod event_form;
 pub mod events;
@@ -28,6 +29,7 @@ mod tests;
 mod writes;
 
 pub use counted::CountedReplay;
+pub use entries::{Entries, WrongKeys};
 pub use error::{ReplayError, Stays};
 pub use kept::wrong_row;
 pub use keyed::ViewReplay;

@@ -6,19 +6,26 @@ use std::sync::Arc;
 use mz_sink_core::chunk::{Chunk, Value};
 use mz_sink_core::dead_letter::Entry;
 use mz_sink_core::keys;
+use mz_sink_core::release::Segment;
 use mz_sink_core::types::{Envelope, Op, Timestamp, View};
 
-use super::Stays;
 use super::event_form::EventForm;
 use super::kept::WRONG;
+use super::{Stays, WrongKeys};
 
 /// The result of a replay for the dead letters of one view.
 #[derive(Clone, Debug)]
 pub struct Replayed {
     /// The dead letters that were selected for the replay.
     pub entries: Vec<Entry>,
-    /// The rows to write to the sink.
+    /// The keys that were selected for a repair.
+    pub wrong: WrongKeys,
+    /// The rows to write to the sink, after the `spilled` ones.
     pub rows: Vec<Arc<Chunk>>,
+    /// The rows from [`ViewRead::take_rows`](crate::read::ViewRead::take_rows), which the caller adds.
+    pub spilled: Vec<Segment>,
+    /// The correlation keys whose rows the caller must leave out of `spilled`.
+    pub outdated: BTreeSet<String>,
     /// Why dead letters must remain, by correlation key (upsert) or by id (diff).
     pub(super) stays: BTreeMap<String, Stays>,
     /// The form of the events, if `rows` are the dead letters' original events. Such rows need a
@@ -76,6 +83,9 @@ impl Replayed {
         let chunks = chunks.into_iter().filter(|chunk| chunk.rows() > 0);
         Self {
             entries,
+            wrong: WrongKeys::default(),
+            spilled: Vec::new(),
+            outdated: BTreeSet::new(),
             rows: chunks.map(Arc::new).collect(),
             stays,
             events: None,
@@ -128,13 +138,29 @@ impl Replayed {
         let names: BTreeSet<_> = (rows.flat_map(|row| &row.names))
             .flat_map(|name| aliases(name).chain([name]))
             .collect();
-        self.entries
-            .retain(|entry| names.contains(&entry.key) || names.contains(&entry.id));
+        let is_kept = |entry: &Entry| names.contains(&entry.key) || names.contains(&entry.id);
+        self.entries.retain(is_kept);
+        self.wrong.retain(is_kept);
     }
 
     /// Whether the entries come from a comparison with the target.
     pub fn is_repair(&self) -> bool {
-        self.entries.iter().any(|entry| entry.category == WRONG)
+        !self.wrong.is_empty() || self.entries.iter().any(|entry| entry.category == WRONG)
+    }
+
+    /// Iterates over all selected entries, each with the reason why it was not written, if any.
+    pub fn outcomes(&self) -> impl Iterator<Item = (Entry, Option<Stays>)> {
+        let entries = self.entries.iter().cloned().chain(self.wrong.iter());
+        entries.map(|entry| {
+            let stays = self.stays(&entry);
+            (entry, stays)
+        })
+    }
+
+    /// Returns all rows to write, in their order.
+    pub fn segments(&self) -> impl Iterator<Item = Segment> {
+        let in_memory = self.rows.iter().cloned().map(Segment::alone);
+        self.spilled.iter().cloned().chain(in_memory)
     }
 
     /// Whether every entry has a row to write.
@@ -144,7 +170,7 @@ impl Replayed {
 
     /// Returns the number of rows that the sink accepted. Only meaningful after the write.
     pub fn rows_written(&self) -> usize {
-        let rows: usize = self.rows.iter().map(|chunk| chunk.rows()).sum();
+        let rows: usize = self.segments().map(|segment| segment.rows).sum();
         rows.saturating_sub(self.refused)
     }
 

@@ -9,7 +9,7 @@ use mz_sink_core::session::{SessionConfig, SessionError};
 use mz_sink_core::types::{Envelope, View};
 
 use super::read::{Committed, ReplayOptions, ViewRead};
-use super::{ReplayError, Replayed, events, follow_up};
+use super::{Entries, ReplayError, Replayed, events, follow_up};
 
 /// How far the catalog's write frontier may trail a view's changes, in milliseconds.
 const CATALOG_LAG_MS: u64 = 60_000;
@@ -22,7 +22,7 @@ const CATALOG_LAG_MS: u64 = 60_000;
 pub fn plan<E: From<ReplayError> + From<SessionError>>(
     committed: Committed<'_>,
     config: &SessionConfig,
-    entries: Vec<Entry>,
+    entries: impl Into<Entries>,
     current: &BTreeSet<String>,
     options: ReplayOptions,
 ) -> Result<(Vec<Replayed>, Vec<ViewRead>), E> {
@@ -30,10 +30,17 @@ pub fn plan<E: From<ReplayError> + From<SessionError>>(
     let sends_events = options.sends_events(config);
     let mut replayed = Vec::new();
     let mut reads = Vec::new();
-    for (index, mut entries) in by_view(committed.views, config, entries)? {
+    for (index, mut selected) in by_view(committed.views, config, entries.into())? {
+        // Only the current rows of keys can do without dead letters.
+        if sends_events || options.pairs_rows || config.envelope != Envelope::Upsert {
+            selected
+                .letters
+                .extend(std::mem::take(&mut selected.wrong).iter());
+        }
+        let entries = &mut selected.letters;
         let view = &committed.views[index];
         if config.envelope == Envelope::Upsert && !sends_events {
-            backdate_replaced(&mut entries, &committed.objects[index].object);
+            backdate_replaced(entries, &committed.objects[index].object);
         }
         if let Some(time) = entries.iter().map(|entry| entry.change.time).max()
             && time >= frontier
@@ -43,7 +50,7 @@ pub fn plan<E: From<ReplayError> + From<SessionError>>(
         if sends_events || options.pairs_rows {
             let indexed = (index as u32, view);
             let events = events::take(
-                &mut entries,
+                entries,
                 indexed,
                 config.envelope,
                 options.pairs_rows,
@@ -51,7 +58,7 @@ pub fn plan<E: From<ReplayError> + From<SessionError>>(
             );
             replayed.extend(events);
         }
-        if entries.is_empty() {
+        if selected.is_empty() {
             continue;
         }
         // Refuse to replay while a snapshot is pending: the checkpoint may record settings that the
@@ -61,8 +68,8 @@ pub fn plan<E: From<ReplayError> + From<SessionError>>(
             let pending = CatalogError::SnapshotPending(view.name.clone());
             return Err(SessionError::from(pending).into());
         }
-        let config = for_current_rows(config, options, &entries);
-        reads.push(ViewRead::new(committed, index, config, entries, options)?);
+        let config = for_current_rows(config, options, &selected.letters);
+        reads.push(ViewRead::new(committed, index, config, selected, options)?);
     }
     Ok((replayed, reads))
 }
@@ -102,20 +109,24 @@ pub fn for_current_rows<'a>(
 pub fn by_view(
     views: &[View],
     config: &SessionConfig,
-    entries: Vec<Entry>,
-) -> Result<Vec<(usize, Vec<Entry>)>, ReplayError> {
-    let mut of: Vec<Vec<Entry>> = views.iter().map(|_| Vec::new()).collect();
-    for entry in entries {
-        if entry.sink_id != config.sink_id {
+    entries: Entries,
+) -> Result<Vec<(usize, Entries)>, ReplayError> {
+    let index = |sink_id: &str, name: &str| {
+        if sink_id != config.sink_id {
             return Err(ReplayError::OtherSink {
-                found: entry.sink_id,
+                found: sink_id.into(),
                 expected: config.sink_id.clone(),
             });
         }
-        match views.iter().position(|view| view.name == entry.view) {
-            Some(index) => of[index].push(entry),
-            None => return Err(ReplayError::OtherView { view: entry.view }),
-        }
+        let index = views.iter().position(|view| view.name == name);
+        index.ok_or_else(|| ReplayError::OtherView { view: name.into() })
+    };
+    let mut of = vec![Entries::default(); views.len()];
+    for entry in entries.letters {
+        of[index(&entry.sink_id, &entry.view)?].letters.push(entry);
+    }
+    for (keys, wrong) in entries.wrong.by_view() {
+        of[index(&keys.sink_id, &keys.view)?].wrong = wrong;
     }
     let of = of.into_iter().enumerate();
     Ok(of.filter(|(_, entries)| !entries.is_empty()).collect())

@@ -11,7 +11,7 @@ use std::time::Duration;
 use mz_sink_compare::PageError;
 use mz_sink_core::catalog::ResolvedObject;
 use mz_sink_core::checkpoint::Checkpoint;
-use mz_sink_core::dead_letter::Entry;
+use mz_sink_core::chunk::Chunk;
 use mz_sink_core::decode::{Decoder, Fields};
 use mz_sink_core::release::{Start, StreamError, resume_as_of};
 use mz_sink_core::scan::Scan;
@@ -20,11 +20,14 @@ use mz_sink_core::slice::Relation;
 use mz_sink_core::types::{CLOSED, Envelope, Frontier, Guarantee, Timestamp, View};
 
 use super::keyed::FirstRows;
-use super::{CountedReplay, ReplayError, Replayed, ViewReplay};
+use super::{CountedReplay, Entries, ReplayError, Replayed, ViewReplay};
 
 /// How far ahead of the server's clock a read at the current time is, in milliseconds. The lead keeps
 /// the timestamp readable until the next statement, and is short enough that it is complete soon.
 const LEAD_MS: u64 = 2000;
+
+/// The maximum number of keys that a filter lists as SQL literals.
+const MAX_KEYS: usize = 100;
 
 /// The options of a replay or a repair, including the capabilities that the sink declares.
 #[derive(Clone, Copy, Debug, Default)]
@@ -120,7 +123,7 @@ pub struct ViewRead {
     found: ResolvedObject,
     checkpoint: Checkpoint,
     frontier: Frontier,
-    entries: Vec<Entry>,
+    entries: Entries,
     options: ReplayOptions,
     /// The current time, if the view is read at that time because `frontier` is in the future.
     present: Option<Timestamp>,
@@ -137,7 +140,7 @@ impl ViewRead {
         committed: Committed<'_>,
         index: usize,
         config: SessionConfig,
-        entries: Vec<Entry>,
+        entries: impl Into<Entries>,
         options: ReplayOptions,
     ) -> Result<Self, ReplayError> {
         Ok(Self {
@@ -147,7 +150,7 @@ impl ViewRead {
             found: committed.objects[index].clone(),
             checkpoint: committed.checkpoint.clone(),
             frontier: committed.frontier()?,
-            entries,
+            entries: entries.into(),
             options,
             present: None,
             stage: Stage::Idle,
@@ -192,7 +195,7 @@ impl ViewRead {
             return self.count_page(replay, page);
         }
         let index = self.index as u32;
-        let entries = std::mem::take(&mut self.entries);
+        let entries = std::mem::take(&mut self.entries).into_letters();
         let first = page.as_ref().map(|(rows, _)| rows.as_str());
         let mut replay = CountedReplay::new(&self.checkpoint, index, &self.view, first, entries)?;
         replay.keeps_deleted_rows = self.options.keeps_deleted_rows;
@@ -223,6 +226,15 @@ impl ViewRead {
             Stage::Keys(replay) | Stage::Whole(replay) => replay.accept(decoder, row),
             Stage::FirstRows(_, first) => first.accept(decoder, row),
             Stage::History(replay) | Stage::Counted(replay) => replay.accept(decoder, row),
+        }
+    }
+
+    /// Returns rows of a large repair, which the caller can keep on disk and must add to
+    /// [`Replayed::spilled`]. Without this call after each row, all rows stay in memory.
+    pub fn take_rows(&mut self) -> Option<Chunk> {
+        match &mut self.stage {
+            Stage::Whole(replay) => replay.take_rows(),
+            _ => None,
         }
     }
 
@@ -343,7 +355,7 @@ impl ViewRead {
         }
     }
 
-    fn keyed_replay(&self, entries: Vec<Entry>) -> Result<ViewReplay, ReplayError> {
+    fn keyed_replay(&self, entries: Entries) -> Result<ViewReplay, ReplayError> {
         let sink_id = &self.config.sink_id;
         let envelope = self.config.envelope;
         let index = self.index as u32;
@@ -359,6 +371,9 @@ impl ViewRead {
     }
 
     fn select_keys(&mut self, end: Option<Frontier>) -> Option<Scan> {
+        if self.entries.len() > MAX_KEYS {
+            return None;
+        }
         let replay = self.keyed_replay(self.entries.clone()).ok()?;
         let start = Start::SnapshotAt(replay.reads_at()?);
         let relation = replay.select_keys(self.relation())?;

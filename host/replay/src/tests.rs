@@ -1,5 +1,6 @@
 mod read;
 mod rows;
+mod spilled;
 
 use mz_sink_core::checkpoint::{Checkpoint, FORMAT};
 use mz_sink_core::chunk::Chunk;

@@ -1,10 +1,8 @@
 //! The checkpoints that a replay stores.
 
-use std::sync::Arc;
-
 use mz_sink_core::batch::BatchInfo;
 use mz_sink_core::checkpoint::{Checkpoint, CommandState};
-use mz_sink_core::chunk::Chunk;
+use mz_sink_core::release::Segment;
 use mz_sink_core::types::Frontier;
 
 use super::{ReplayError, Replayed};
@@ -101,16 +99,19 @@ impl Writes {
     }
 
     /// Describes `rows` as a batch for the sink. All of the rows are below the committed frontier.
-    pub fn info(&self, rows: &[Arc<Chunk>]) -> BatchInfo {
-        let first = rows.iter().flat_map(|c| &c.timestamps).min();
+    pub fn info(&self, rows: &[Segment]) -> BatchInfo {
+        let first = rows.iter().map(|segment| match &segment.chunk {
+            Some(chunk) => chunk.timestamps.iter().copied().fold(segment.min, Ord::min),
+            None => segment.min,
+        });
         BatchInfo {
-            lower: first.copied().unwrap_or(self.frontier),
+            lower: first.min().unwrap_or(self.frontier),
             upper: self.frontier,
             committed: Some(self.frontier),
             generation: self.claimed.generation,
             epoch: self.claimed.epoch,
-            rows: rows.iter().map(|c| c.rows() as u64).sum(),
-            bytes: rows.iter().map(|c| c.byte_len() as u64).sum(),
+            rows: rows.iter().map(|segment| segment.rows as u64).sum(),
+            bytes: rows.iter().map(|segment| segment.bytes as u64).sum(),
             snapshot_of: Vec::new(),
         }
     }

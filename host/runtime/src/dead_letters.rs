@@ -1,5 +1,6 @@
 //! Lists, replays and discards dead letters.
 
+mod count;
 mod delivered;
 mod locate;
 pub(crate) mod once;
@@ -9,7 +10,6 @@ pub(crate) mod store;
 mod writer;
 
 use std::collections::BTreeSet;
-use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
 
 use mz_sink_config::Config;
@@ -19,7 +19,7 @@ use mz_sink_core::session::SessionError;
 use mz_sink_driver::{LetterFile, RepairHooks, ReplayFailure};
 use mz_sink_message::{Message, command, plural, setting};
 use mz_sink_replay::read::ReplayOptions;
-use mz_sink_replay::{Replayed, Stays};
+use mz_sink_replay::{Entries, Replayed, Stays};
 
 use self::delivered::Reopened;
 use crate::checkpoint_ops::write_failure;
@@ -30,8 +30,9 @@ use crate::random_seed;
 use crate::state;
 
 pub use crate::state::keep_by_default;
+pub use count::{Counter, Summary, summarize};
+pub use delivered::Delivered;
 pub(crate) use delivered::record_complete_view;
-pub use delivered::{delivered_since, undelivered};
 use locate::DOUBT;
 pub use locate::{admit_removal, locate, other_partitions};
 pub use retired::{Retired, RetiredStore, is_retired_key, retire};
@@ -62,30 +63,15 @@ pub fn configured_path(config: &Config) -> Result<PathBuf, Failure> {
         .ok_or_else(|| Failure::from(config.wrong("dead_letter.path", no_store())))
 }
 
-/// Returns the sink's dead letters, or `None` if it has no store for them.
+/// Calls `visit` with each of the sink's dead letters, in no particular order. Returns false if the sink
+/// has no store for them. Does blocking I/O.
 ///
 /// # Errors
 /// Returns an error if the dead-letter store cannot be read.
-pub fn list(config: &Config) -> Result<Option<Vec<Entry>>, Failure> {
+pub fn for_each(config: &Config, visit: &mut dyn FnMut(Entry)) -> Result<bool, Failure> {
     let relocated = state::relocated(config);
     let config = relocated.as_ref().unwrap_or(config);
-    store::list(config, config.dead_letter.path.as_deref())
-}
-
-/// The inode, size and change time of the files behind [`list`] and [`undelivered`].
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub struct Fingerprint([Option<(u64, u64, i64, i64)>; 2]);
-
-/// Returns a value that changes with a sink's dead letters, or `None` if they are not in a file.
-pub fn fingerprint(config: &Config) -> Option<Fingerprint> {
-    if config.dead_letter.store.is_some() {
-        return None;
-    }
-    let paths = [configured_path(config).ok()?, delivered::path(config)];
-    Some(Fingerprint(paths.map(|path| {
-        let file = path.metadata().ok()?;
-        Some((file.ino(), file.len(), file.ctime(), file.ctime_nsec()))
-    })))
+    store::for_each(config, config.dead_letter.path.as_deref(), visit)
 }
 
 /// Reads the configured dead-letter store without locking it.
@@ -132,11 +118,10 @@ pub fn counted(count: usize) -> String {
     plural::counted(count, "dead letter", "dead letters")
 }
 
-/// Removes entries from a locked store and returns a summary.
-pub fn remove(store: &mut dyn LetterStore, chosen: &[Entry]) -> Result<String, Failure> {
-    let ids: BTreeSet<_> = chosen.iter().map(|entry| &entry.id).collect();
+/// Removes the entries with these ids from a locked store and returns a summary.
+pub fn remove(store: &mut dyn LetterStore, ids: &BTreeSet<String>) -> Result<String, Failure> {
     store.retain(&|entry| !ids.contains(&entry.id))?;
-    Ok(format!("{} discarded", counted(chosen.len())))
+    Ok(format!("{} discarded", counted(ids.len())))
 }
 
 /// Replays entries and removes those that were written. Returns a summary, and whether all were
@@ -172,7 +157,7 @@ pub async fn replay_into(
         delivered: Some(&mut delivered),
         ..RepairHooks::default()
     };
-    let outcome = rewrite(deployment, chosen, options, hooks).await;
+    let outcome = rewrite(deployment, chosen.into(), options, hooks).await;
     if let Some(reopened) = reopened {
         let has_written = outcome.is_ok() || !delivered.is_empty();
         let untouched = outcome.as_deref().map(untouched_keys).unwrap_or_default();
@@ -218,7 +203,7 @@ fn untouched_keys(replayed: &[Replayed]) -> BTreeSet<&str> {
 /// Writes the keys of `entries` as their views have them, for a replay or a repair.
 pub(crate) async fn rewrite(
     deployment: &Deployment,
-    entries: Vec<Entry>,
+    entries: Entries,
     mut options: ReplayOptions,
     hooks: RepairHooks<'_, Materialize>,
 ) -> Result<Vec<Replayed>, Failure> {
@@ -254,7 +239,7 @@ pub fn replay_failure(error: ReplayFailure) -> Failure {
 }
 
 /// Iterates over all replayed dead letters, each paired with the replay result of its view.
-pub fn replayed_entries(replayed: &[Replayed]) -> impl Iterator<Item = (&Replayed, &Entry)> {
+fn replayed_entries(replayed: &[Replayed]) -> impl Iterator<Item = (&Replayed, &Entry)> {
     let all = replayed.iter();
     all.flat_map(|replayed| replayed.entries.iter().map(move |entry| (replayed, entry)))
 }

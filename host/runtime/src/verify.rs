@@ -13,6 +13,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
+use mz_sink_compare::Difference;
 use mz_sink_compare::verification::{MAX_REPAIRS, RepairEffect};
 use mz_sink_config::Config;
 use mz_sink_core::classify::ErrorClass;
@@ -48,6 +49,8 @@ pub struct VerifyRequest {
     pub memory_bytes: usize,
     /// The maximum number of differences to return for each view.
     pub max_differences: usize,
+    /// The number of them whose values are shown.
+    pub max_values: usize,
 }
 
 impl VerifyRequest {
@@ -58,6 +61,7 @@ impl VerifyRequest {
             memory_bytes: config.buffer.memory.clamp(MEMORY_BOUNDS.0, MEMORY_BOUNDS.1) as usize,
             // Request one extra difference to detect whether the list is truncated.
             max_differences: MAX_REPAIRS + 1,
+            max_values: 0,
         }
     }
 }
@@ -145,12 +149,14 @@ fn compare_views<'a>(
 ) -> Pin<Box<dyn Future<Output = Result<Vec<Verified>, Failure>> + Send + 'a>> {
     Box::pin(async move {
         limits.keeps_duplicated_keys = keeps_duplicated_keys(deployment);
+        limits.max_values = Some(request.max_values);
         limits.is_leased = deployment.mode().is_leased();
         limits.shares_target = deployment.shares_target();
         let config = &deployment.config;
         // Fail early if the dead letters are unreadable, because the `rejected` callback cannot return
         // an error.
-        let has_letters = dead_letters::list(config)?.is_some_and(|letters| !letters.is_empty());
+        let has_letters =
+            dead_letters::summarize(config)?.is_some_and(|letters| letters.stored > 0);
         let state = deployment.state()?;
         let options = VerifyOptions {
             view: request.view.clone(),
@@ -159,12 +165,7 @@ fn compare_views<'a>(
             folder: config.buffer.dir.clone().unwrap_or_else(std::env::temp_dir),
             differences: request.max_differences,
             is_transactional: deployment.inspection.guarantee == Guarantee::Transactional,
-            rejected: &|| {
-                dead_letters::list(&state.config())
-                    .ok()
-                    .flatten()
-                    .unwrap_or_default()
-            },
+            rejected: &|visit| drop(dead_letters::for_each(&state.config(), visit)),
         };
         let mut source = deployment.source();
         let mut side = deployment.source();
@@ -195,7 +196,8 @@ fn compare_views<'a>(
             }
             // Sort the differences, so that the output is deterministic.
             let differences = &mut found.differences;
-            differences.sort_by(|a, b| (a.fault, &a.key).cmp(&(b.fault, &b.key)));
+            let rank = |difference: &Difference| (difference.fault, difference.dropped.is_some());
+            differences.sort_unstable_by(|a, b| (rank(a), &a.key).cmp(&(rank(b), &b.key)));
         }
         Ok(verified)
     })

@@ -82,12 +82,9 @@ impl Worker {
         deployment.accounting = context.accounting.take();
         let sink = deployment.sink()?;
         let config = &deployment.config;
-        let folder = config.buffer.dir.clone().unwrap_or_else(std::env::temp_dir);
-        let spill = SpillFiles::open(folder.clone()).map_err(|error| {
-            let text = format!("{} cannot be written: {error}", folder.display());
-            Failure::from(config.wrong("buffer.dir", text))
-        })?;
+        let spill = spill_files(config)?;
         let mut dead_letters = WorkerDeadLetters::new(config, deployment.state()?.clone())?;
+        dead_letters.defer_flushes(config, deployment.mode());
         if deployment.session().envelope == Envelope::Upsert || deployment.pairs_rows() {
             dead_letters.track_deliveries(deployment.session().guarantee);
         }
@@ -189,4 +186,13 @@ impl Worker {
     ) -> Pin<Box<dyn Future<Output = Result<(), Failure>> + Send>> {
         Box::pin(self.run_session(shutdown))
     }
+}
+
+/// Opens the folder for rows that do not fit into memory.
+pub(crate) fn spill_files(config: &Config) -> Result<SpillFiles, Failure> {
+    let folder = config.buffer.dir.clone().unwrap_or_else(std::env::temp_dir);
+    SpillFiles::open(folder.clone()).map_err(|error| {
+        let text = format!("{} cannot be written: {error}", folder.display());
+        Failure::from(config.wrong("buffer.dir", text))
+    })
 }

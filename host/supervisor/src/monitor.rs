@@ -16,7 +16,7 @@ use mz_sink_admin::{Name, Record};
 use mz_sink_config::Config;
 use mz_sink_health::verdict::Process;
 use mz_sink_health::{Activity, StuckReason};
-use mz_sink_runtime::dead_letters::{self, Fingerprint};
+use mz_sink_runtime::dead_letters::Counter;
 use mz_sink_runtime::last_run::{LastRun, RunOutcome, RunRecorder};
 use mz_sink_runtime::route::Route;
 use serde::Deserialize as _;
@@ -32,7 +32,7 @@ const TICK: Duration = Duration::from_secs(1);
 const RECOUNT_FILE: Duration = Duration::from_secs(3);
 const RECOUNT_TABLE: Duration = Duration::from_secs(30);
 
-/// A count reads every dead letter, so the next one waits this many times as long as it took.
+/// A count can read every dead letter, so the next one waits this many times as long as it took.
 const COST_FACTOR: u32 = 20;
 
 /// The thread that monitors the sinks of a process. Dropping it records that they have stopped.
@@ -109,13 +109,17 @@ impl Sinks {
             let tenant = &record.name.tenant;
             if !self.counts.contains_key(tenant) && watched.starts_count(&record, &spec.config) {
                 let sinks: &mut Vec<_> = due.entry(tenant.clone()).or_default();
-                sinks.push((record.clone(), spec, watched.last_count.fingerprint));
+                sinks.push((
+                    record.clone(),
+                    spec,
+                    std::mem::take(&mut watched.last_count),
+                ));
             }
             self.sinks.insert(record.name.clone(), watched);
         }
         for (tenant, sinks) in due {
-            let counts = sinks.into_iter().map(|(record, spec, known)| {
-                (record.name.clone(), count(&record, &spec.config, known))
+            let counts = sinks.into_iter().map(|(record, spec, last)| {
+                (record.name.clone(), count(&record, &spec.config, last))
             });
             let task = tokio::task::spawn_blocking(|| counts.collect());
             self.counts.insert(tenant, task);
@@ -126,26 +130,19 @@ impl Sinks {
 #[derive(Default)]
 struct LastCount {
     cost: Duration,
-    /// The files that were counted, if they could be read.
-    fingerprint: Option<Fingerprint>,
+    counter: Counter,
+    /// Whether the worker has done something since that changes the dead letters.
+    is_outdated: bool,
 }
 
-/// Counts a sink's dead letters, unless their fingerprint is still `known`. Parsing many of them
-/// slows the workers down, because all threads share one malloc arena.
-fn count(record: &Record, config: &Config, known: Option<Fingerprint>) -> LastCount {
+/// Counts a sink's dead letters.
+fn count(record: &Record, config: &Config, last: LastCount) -> LastCount {
     let started = Instant::now();
-    let fingerprint = dead_letters::fingerprint(config);
-    let is_unchanged = known.is_some() && known == fingerprint && record.dead_letters().is_some();
-    let listed = if is_unchanged {
-        Ok(None)
-    } else {
-        dead_letters::list(config)
-    };
-    let fingerprint = if listed.is_ok() { fingerprint } else { None };
-    match listed {
-        Ok(Some(entries)) => record.set_dead_letters(DeadLetterCount {
-            stored: entries.len(),
-            undelivered: dead_letters::undelivered(config, &entries),
+    let mut counter = last.counter;
+    match counter.count(config, last.is_outdated) {
+        Ok(Some(counts)) => record.set_dead_letters(DeadLetterCount {
+            stored: counts.stored as usize,
+            undelivered: counts.open as usize,
         }),
         Ok(None) => {}
         // A damaged line is a dead letter too, and `dlq list` names it.
@@ -159,7 +156,11 @@ fn count(record: &Record, config: &Config, known: Option<Fingerprint>) -> LastCo
         Err(error) => tracing::debug!(sink = %record.name, "cannot count dead letters: {error}"),
     }
     let cost = started.elapsed();
-    LastCount { cost, fingerprint }
+    LastCount {
+        cost,
+        counter,
+        is_outdated: false,
+    }
 }
 
 /// The facts that can change a sink's dead letters: the rows that it has rejected, its epoch, and
@@ -185,7 +186,7 @@ impl Watched {
         let is_due = self.counted.is_none_or(|(at, counted)| {
             let interval = match record.dead_letters() {
                 _ if counted != version => {
-                    self.last_count.fingerprint = None;
+                    self.last_count.is_outdated = true;
                     Duration::ZERO
                 }
                 Some(DeadLetterCount { stored: 0, .. }) => return false,
@@ -298,7 +299,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_dead_letter_file_is_read_again_only_after_it_has_changed() {
+    fn a_count_reads_only_the_new_lines_of_a_file_unless_that_was_replaced() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("letters");
         let text = format!(
@@ -308,18 +309,18 @@ mod tests {
         let config = Config::parse(&text, &folder.path().join("sink.toml"), |_| None).unwrap();
         let record = Record::new("a/s".parse().unwrap(), "orders-search".into(), false);
         let golden = include_str!("../../core/src/dead_letter/golden/format2.jsonl");
-        std::fs::write(&path, golden.split_inclusive('\n').next().unwrap()).unwrap();
-        let known = count(&record, &config, None).fingerprint;
-        let first = record.dead_letters().unwrap();
-        assert_eq!(first.stored, 1);
-
-        // Another read would correct this number.
-        record.set_dead_letters(DeadLetterCount { stored: 7, ..first });
-        let known = count(&record, &config, known).fingerprint;
-        assert_eq!(record.dead_letters().unwrap().stored, 7);
-
-        std::fs::write(&path, "").unwrap();
-        count(&record, &config, known);
-        assert_eq!(record.dead_letters().unwrap().stored, 0);
+        let lines = Vec::from_iter(golden.split_inclusive('\n'));
+        let mut last = LastCount::default();
+        let mut stored_after = |text: String| {
+            std::fs::write(&path, text).unwrap();
+            last = count(&record, &config, std::mem::take(&mut last));
+            record.dead_letters().unwrap().stored
+        };
+        assert_eq!(stored_after(lines[0].into()), 1);
+        // Another read of the first line would find no dead letter there.
+        let blank = " ".repeat(lines[0].len() - 1) + "\n";
+        assert_eq!(stored_after(blank + lines[1]), 2);
+        assert_eq!(stored_after(lines[1].into()), 1);
+        assert_eq!(stored_after(String::new()), 0);
     }
 }

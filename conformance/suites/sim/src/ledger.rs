@@ -45,7 +45,12 @@ pub(crate) fn options(
         store,
     });
     let sim = sim.clone();
-    options.dead_letters = Box::new(move || Ok(proof::dead_letters(&sim, target)));
+    options.dead_letters = Box::new(move |visit| {
+        proof::dead_letters(&sim, target)
+            .into_iter()
+            .for_each(visit);
+        Ok(())
+    });
     Some(options)
 }
 

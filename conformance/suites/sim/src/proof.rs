@@ -44,9 +44,13 @@ pub(crate) async fn verify(sim: Shared, target: TargetId) -> Result<Counts, Veri
     let mut starting = Starting::command(&sim, target);
     let mut source = starting.source(&sim);
     let mut side = starting.source(&sim);
-    let rejected = || {
+    let rejected = |visit: &mut dyn FnMut(Entry)| {
         let letters = Letters::parse(&sim.state().targets[target].letter_file);
-        letters.unwrap_or_default().entries
+        letters
+            .unwrap_or_default()
+            .entries
+            .into_iter()
+            .for_each(visit);
     };
     let options = VerifyOptions {
         view: None,

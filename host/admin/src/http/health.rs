@@ -55,8 +55,8 @@ pub(super) async fn ready(State(admin): State<Admin>, headers: HeaderMap) -> (St
         (status = 503, body = String, description = "The sink is not, or not yet, keeping its target up to date"),
     ))]
 pub(super) async fn sink_ready(Sink(sink): Sink) -> (StatusCode, String) {
-    let (status, parts) = Status::with_parts(&sink);
-    let evidence = parts.evidence;
+    let status = Status::of(&sink);
+    let evidence = status.parts.evidence;
     let verdict = evidence.verdict();
     let problem = match status.stuck {
         Some(trouble) => format!("{}: {}", trouble.code, trouble.text),

@@ -12,7 +12,7 @@ use crate::access::Caller;
 use crate::metrics;
 use crate::problem::Problem;
 use crate::record::Setting;
-use crate::status_response::StatusResponse;
+use crate::status::Status;
 
 /// The metrics of all sinks, in the OpenMetrics format.
 #[utoipa::path(get, path = "/metrics", tag = "process", responses(
@@ -29,26 +29,26 @@ pub(super) async fn metrics(State(admin): State<Admin>, caller: Caller) -> Respo
 
 /// List all sinks.
 #[utoipa::path(get, path = "/api/v1/sinks", tag = "sinks", responses(
-    (status = 200, body = Vec<StatusResponse>),
+    (status = 200, body = Vec<Status>),
     (status = 401, body = Problem, content_type = "application/problem+json"),
 ))]
-pub(super) async fn all(State(admin): State<Admin>, caller: Caller) -> Json<Vec<StatusResponse>> {
+pub(super) async fn all(State(admin): State<Admin>, caller: Caller) -> Json<Vec<Status>> {
     Json(statuses(&admin, &caller))
 }
 
-pub(super) fn statuses(admin: &Admin, caller: &Caller) -> Vec<StatusResponse> {
+pub(super) fn statuses(admin: &Admin, caller: &Caller) -> Vec<Status> {
     let sinks = admin.fleet.seen_by(&caller.scope);
-    sinks.iter().map(|sink| StatusResponse::of(sink)).collect()
+    sinks.iter().map(|sink| Status::of(sink)).collect()
 }
 
 /// Get one sink.
 #[utoipa::path(get, path = "/api/v1/sinks/{tenant}/{sink}", tag = "sinks", params(SinkPath),
     responses(
-        (status = 200, body = StatusResponse),
+        (status = 200, body = Status),
         (status = 404, body = Problem, content_type = "application/problem+json"),
     ))]
-pub(super) async fn one(Sink(sink): Sink) -> Json<StatusResponse> {
-    Json(StatusResponse::of(&sink))
+pub(super) async fn one(Sink(sink): Sink) -> Json<Status> {
+    Json(Status::of(&sink))
 }
 
 /// The settings of a sink's current or last run, and the source of each. Secrets are not shown.

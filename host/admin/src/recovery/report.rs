@@ -107,11 +107,12 @@ impl RowDifference {
     fn new(form: &Form, difference: &Difference, with_values: bool) -> Self {
         let [view, target] = [&difference.view, &difference.target]
             .map(|values| values.as_ref().map(|values| form.rest(values)));
+        let has_values = difference.dropped.is_none();
         let differing = match (&difference.view, &difference.target) {
-            (Some(view), Some(target)) => form.differing(view, target),
+            (Some(view), Some(target)) if has_values => form.differing(view, target),
             _ => Vec::new(),
         };
-        let shows_values = with_values && form.has_key();
+        let shows_values = with_values && has_values && form.has_key();
         Self {
             kind: match difference.fault {
                 Fault::Missing => "missing",

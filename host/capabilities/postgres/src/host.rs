@@ -147,6 +147,7 @@ impl wire::Host for PostgresHost<'_> {
         connection: String,
         statement: wire::Statement,
     ) -> HostResult<wire::Outcome> {
+        self.host.flush_rejections()?;
         let client = self.client;
         let budget = self.host.budget();
         let interposer = self.host.interposer();
@@ -166,6 +167,9 @@ impl wire::HostTransaction for PostgresHost<'_> {
         transaction: Resource<wire::Transaction>,
         statements: Vec<wire::Statement>,
     ) -> HostResult<Vec<wire::Outcome>> {
+        if self.host.has_unflushed_rejections() && statements.iter().any(may_end_transaction) {
+            self.host.flush_rejections()?;
+        }
         let interposer = self.host.interposer();
         let outcomes = match self.transactions.of(transaction.rep()) {
             Ok(transaction) => {
@@ -190,6 +194,7 @@ impl wire::HostTransaction for PostgresHost<'_> {
     }
 
     async fn commit(&mut self, transaction: Resource<wire::Transaction>) -> HostResult<()> {
+        self.host.flush_rejections()?;
         let interposer = self.host.interposer();
         let committed = match self.transactions.take(transaction.rep()) {
             Ok(transaction) => {
@@ -255,6 +260,28 @@ impl wire::HostCopyStream for PostgresHost<'_> {
         self.host.drop_handle();
         Ok(())
     }
+}
+
+/// Whether a statement within a transaction could be a `COMMIT`, or end the transaction in another way.
+fn may_end_transaction(statement: &wire::Statement) -> bool {
+    const WITHIN: [&str; 11] = [
+        "SELECT",
+        "INSERT",
+        "UPDATE",
+        "DELETE",
+        "MERGE",
+        "WITH",
+        "SET",
+        "DO",
+        "SAVEPOINT",
+        "RELEASE",
+        "ROLLBACK TO",
+    ];
+    let sql = statement.sql.trim_start();
+    !WITHIN.iter().any(|start| {
+        let head = sql.get(..start.len());
+        head.is_some_and(|head| head.eq_ignore_ascii_case(start))
+    })
 }
 
 fn guest_error(error: PostgresError, reporter: &Reporter) -> wire::PostgresError {

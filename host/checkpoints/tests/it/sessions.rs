@@ -1,6 +1,6 @@
 //! The stores in PostgreSQL follow a switchover, and are not bound by the timeouts of their role.
 
-use std::collections::BTreeSet;
+use mz_sink_core::dead_letter::index::Index;
 use std::sync::Arc;
 
 use mz_sink_checkpoints::{DeadLetterTable, PostgresCheckpoint};
@@ -46,7 +46,7 @@ async fn the_stores_wait_for_the_new_primary_and_then_write_to_it() {
 
     old.switch_over_to(&new).await.unwrap();
     listed.replace(Some(&b), &c).await.unwrap();
-    listed_letters.retain(&BTreeSet::new()).unwrap();
+    listed_letters.retain(&Index::default(), |_| false).unwrap();
     // A standby may be behind, so a worker must not take its checkpoint for the latest.
     let read = store.read().await;
     assert!(matches!(read, Err(SinkError::Retryable(_))), "{read:?}");
@@ -57,7 +57,10 @@ async fn the_stores_wait_for_the_new_primary_and_then_write_to_it() {
         matches!(written, Err(SinkError::Retryable(_))),
         "{written:?}"
     );
-    let error = letters.retain(&BTreeSet::new()).unwrap_err().to_string();
+    let error = letters
+        .retain(&Index::default(), |_| false)
+        .unwrap_err()
+        .to_string();
     assert!(
         error.contains("read-only") && !error.contains("role"),
         "{error}"
@@ -66,7 +69,7 @@ async fn the_stores_wait_for_the_new_primary_and_then_write_to_it() {
     proxy.set_server(new.address());
     store.replace(Some(&c), &d).await.unwrap();
     assert_eq!(status.read().await, Ok(Some(d)));
-    letters.retain(&BTreeSet::new()).unwrap();
+    letters.retain(&Index::default(), |_| false).unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -90,5 +93,5 @@ async fn the_statement_timeout_of_a_role_does_not_apply() {
     let (mut store, mut letters) = stores(database.url());
     store.replace(Some(&a), &b).await.unwrap();
     assert_eq!(stores(database.url()).0.read().await, Ok(Some(b)));
-    letters.retain(&BTreeSet::new()).unwrap();
+    letters.retain(&Index::default(), |_| false).unwrap();
 }

@@ -12,13 +12,13 @@
 //!
 //! Under the diff envelope, a dead letter explains as many copies of its row as its count says.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use mz_sink_core::dead_letter::{Entry, KEY_VIOLATION};
 use mz_sink_core::delivery::AWAITS_RECORD;
 
-use super::KeyComparison;
+use super::{KeyComparison, digest};
 use crate::Form;
 
 /// The rejected changes of one view.
@@ -31,8 +31,8 @@ pub struct Rejections {
 
 #[derive(Debug, Default)]
 struct Rejected {
-    /// The non-key values and the multiplicity of each rejected put.
-    puts: Vec<(Vec<u8>, u64)>,
+    /// The digest of the non-key values and the multiplicity of each rejected put.
+    puts: Vec<(u64, u64)>,
     deletes: u64,
     awaits_replay: bool,
     /// Whether the target can still have an older row, whose values are not known.
@@ -47,34 +47,38 @@ impl Rejections {
 
     /// Collects the dead letters of the view that `form` describes.
     pub fn new<'a>(form: &Form, entries: impl IntoIterator<Item = &'a Entry>) -> Self {
-        let mut keys: HashMap<_, Rejected> = HashMap::new();
-        for entry in entries {
-            let Some(texts) = &entry.text else {
-                continue;
-            };
-            let count = entry.change.count;
-            if entry.change.op == "put" {
-                if let Some(row) = form.row_of(texts) {
-                    let rejected = keys.entry(row.key).or_default();
-                    rejected.puts.push((row.rest, count));
-                    rejected.keeps_older_row |= entry.category != AWAITS_RECORD
-                        && (!form.deletes_rejected || is_host_category(&entry.category));
-                }
-            // Skip key violations. Their dead letters are stored as deletes, but the sink did
-            // receive those deletes, so they cannot explain an extra row in the target.
-            } else if entry.category != "key-violation"
-                && let Some(key) = form.key_of(texts)
-            {
-                let rejected = keys.entry(key).or_default();
-                rejected.deletes = rejected.deletes.saturating_add(count);
-                rejected.awaits_replay |= entry.category == Self::AWAITS_REPLAY;
-            }
-        }
-        let has_key = form.has_key();
-        Self {
-            has_key,
-            keys,
+        let mut rejections = Self {
+            has_key: form.has_key(),
+            keys: HashMap::new(),
             has_older_rows: AtomicBool::new(false),
+        };
+        for entry in entries {
+            rejections.add(form, entry);
+        }
+        rejections
+    }
+
+    /// Adds a further dead letter of that view.
+    pub fn add(&mut self, form: &Form, entry: &Entry) {
+        let Some(texts) = &entry.text else {
+            return;
+        };
+        let count = entry.change.count;
+        if entry.change.op == "put" {
+            if let Some(row) = form.row_of(texts) {
+                let rejected = self.keys.entry(row.key).or_default();
+                rejected.puts.push((digest(&row.rest), count));
+                rejected.keeps_older_row |= entry.category != AWAITS_RECORD
+                    && (!form.deletes_rejected || is_host_category(&entry.category));
+            }
+        // Skip key violations. Their dead letters are stored as deletes, but the sink did
+        // receive those deletes, so they cannot explain an extra row in the target.
+        } else if entry.category != KEY_VIOLATION
+            && let Some(key) = form.key_of(texts)
+        {
+            let rejected = self.keys.entry(key).or_default();
+            rejected.deletes = rejected.deletes.saturating_add(count);
+            rejected.awaits_replay |= entry.category == Self::AWAITS_REPLAY;
         }
     }
 
@@ -89,7 +93,12 @@ impl Rejections {
         let Some(rejected) = self.keys.get(key) else {
             return false;
         };
-        let puts = rejected.puts.iter().filter(|(rest, _)| state.had(rest));
+        let versions = state.latest.iter().chain(&state.earlier);
+        let digests = HashSet::<u64>::from_iter(versions.map(|rest| digest(rest)));
+        let puts = rejected
+            .puts
+            .iter()
+            .filter(|(rest, _)| digests.contains(rest));
         let puts = puts.fold(0, |sum: u64, (_, count)| sum.saturating_add(*count));
         if self.has_key && rejected.awaits_replay && state.found == 0 {
             return true;

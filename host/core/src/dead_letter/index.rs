@@ -4,7 +4,7 @@
 //! read of a duplicated key, rejects them under new ids. Each row is listed, and counts towards the
 //! size limit, only once.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -16,19 +16,55 @@ use crate::types::{Frontier, Op, Timestamp, View};
 /// its own timestamp.
 pub(super) const RESOLVED: &str = "the key is unique again";
 
-/// An in-memory summary of a dead-letter store: ids and sizes, but no row values.
-#[derive(Debug, Default)]
+/// For an id, the position of its first line. For a series, the timestamp of its latest lines, and their
+/// bytes and [`Counts`].
+pub type Record = [u64; 4];
+
+/// The numbers of live dead letters.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Counts {
+    /// All of them.
+    pub stored: u64,
+    /// Those that are still open.
+    pub open: u64,
+}
+
+/// The map in which an [`Index`] has up to two records for each line. A store can keep it on disk.
+pub trait Records: std::fmt::Debug + Send {
+    /// Returns the record of a [`digest`].
+    fn get(&self, digest: u128) -> Option<Record>;
+
+    /// Adds or replaces a record.
+    fn insert(&mut self, digest: u128, record: Record);
+}
+
+impl Records for BTreeMap<u128, Record> {
+    fn get(&self, digest: u128) -> Option<Record> {
+        self.get(&digest).copied()
+    }
+
+    fn insert(&mut self, digest: u128, record: Record) {
+        self.insert(digest, record);
+    }
+}
+
+/// A summary of a dead-letter store: ids and sizes, but no row values.
+#[derive(Debug)]
 pub struct Index {
-    ids: BTreeSet<u128>,
-    /// The timestamp and total size of the latest dead letters in each series. After a tombstone,
-    /// the size is zero.
-    latest: BTreeMap<Series, (Timestamp, u64)>,
+    records: Box<dyn Records>,
     /// The number of live series that end when their key is unique again.
     duplicated_keys: usize,
     /// The number of live series of withheld rows.
     withheld_rows: usize,
+    counts: Counts,
     live_bytes: u64,
     stored_bytes: u64,
+}
+
+impl Default for Index {
+    fn default() -> Self {
+        Self::new(BTreeMap::new())
+    }
 }
 
 /// Parses one stored line. Returns `None` if this version cannot read the line, in which case the
@@ -46,12 +82,13 @@ pub fn tombstone(entry: &Entry) -> Option<String> {
     Some(format!("{}\n", serde_json::Value::Object(members)))
 }
 
-fn hash(text: &str) -> u128 {
+/// Returns a hash that is wide enough to stand for `text`.
+pub fn digest(text: &str) -> u128 {
     xxh3_128(text.as_bytes())
 }
 
 /// A group of dead letters in which newer ones supersede older ones.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug)]
 enum Series {
     /// The rejected snapshot rows of one key, or the copies of one rejected snapshot event.
     Snapshot(u128),
@@ -63,6 +100,18 @@ enum Series {
     DisplacedRow(u128),
 }
 
+impl Series {
+    /// Returns the key of the series' record, which differs for each kind and from that of an id.
+    fn digest(self) -> u128 {
+        match self {
+            Self::Snapshot(hash) => hash ^ 1,
+            Self::DuplicatedKey(hash) => hash ^ 2,
+            Self::WithheldRow(hash) => hash ^ 3,
+            Self::DisplacedRow(hash) => hash ^ 4,
+        }
+    }
+}
+
 /// Returns `None` for an ordinary rejected change, which is never superseded.
 fn series(entry: &Entry) -> Option<Series> {
     let row = || Some(hash_row(&entry.sink_id, &entry.view, entry.text.as_ref()?));
@@ -71,17 +120,17 @@ fn series(entry: &Entry) -> Option<Series> {
     } else if entry.is_withheld() {
         row().map(Series::WithheldRow)
     } else if entry.is_duplicated_key() {
-        Some(Series::DuplicatedKey(hash(&entry.key)))
+        Some(Series::DuplicatedKey(digest(&entry.key)))
     } else if entry.event {
         row().map(Series::Snapshot)
     } else {
-        entry.snapshot.then(|| Series::Snapshot(hash(&entry.key)))
+        entry.snapshot.then(|| Series::Snapshot(digest(&entry.key)))
     }
 }
 
 fn hash_row(sink_id: &str, view: &str, values: &BTreeMap<String, Option<String>>) -> u128 {
     let text = serde_json::to_string(&(sink_id, view, values));
-    hash(&text.expect("strings and maps of them have a JSON form"))
+    digest(&text.expect("strings and maps of them have a JSON form"))
 }
 
 /// Describes the put of a row as a key violation with this `message`.
@@ -121,48 +170,89 @@ fn size(entry: &Entry) -> u64 {
 }
 
 impl Index {
+    /// Creates an empty index in an empty map.
+    pub fn new(records: impl Records + 'static) -> Self {
+        Self {
+            records: Box::new(records),
+            duplicated_keys: 0,
+            withheld_rows: 0,
+            counts: Counts::default(),
+            live_bytes: 0,
+            stored_bytes: 0,
+        }
+    }
+
     /// Adds a stored entry to the index. Returns whether its id is new.
     pub fn add(&mut self, entry: &Entry) -> bool {
+        self.add_counted(entry, Counts::default())
+    }
+
+    /// Like [`Self::add`], and includes `counts` in [`Self::counts`] for as long as the entry is live.
+    pub fn add_counted(&mut self, entry: &Entry, counts: Counts) -> bool {
         self.stored_bytes += size(entry);
         if is_tombstone(entry) {
             self.remove(entry);
             return false;
         }
-        self.live_bytes = self.live_bytes_with(entry);
-        let is_new = self.ids.insert(hash(&entry.id));
-        if let Some(series) = series(entry)
-            && is_new
-            && !self.is_superseded(entry)
-        {
-            let time = entry.change.time;
-            let earlier = match self.latest.get(&series) {
-                Some((latest, bytes)) if *latest == time => *bytes,
-                _ => 0,
-            };
-            self.set_latest(series, time, earlier + size(entry));
+        if self.contains(entry) {
+            return false;
         }
-        is_new
+        self.records
+            .insert(digest(&entry.id), [entry.position, 0, 0, 0]);
+        let time = entry.change.time;
+        let mut new = [time, size(entry), counts.stored, counts.open];
+        let Some(series) = series(entry) else {
+            self.replace_totals([0; 4], new);
+            return true;
+        };
+        let old = self.records.get(series.digest()).unwrap_or([time, 0, 0, 0]);
+        if old[0] == time {
+            (1..4).for_each(|at| new[at] += old[at]);
+        }
+        if old[0] <= time {
+            self.replace_latest(series, old, new);
+        }
+        true
+    }
+
+    /// Returns the sum of the counts of all live entries.
+    pub fn counts(&self) -> Counts {
+        self.counts
     }
 
     /// Ends the series of `entry` up to its timestamp, as a tombstone does.
     pub fn remove(&mut self, entry: &Entry) {
-        if let Some(series) = series(entry)
-            && !self.is_superseded(entry)
-        {
-            self.live_bytes -= self.latest(entry).map_or(0, |(_, bytes)| bytes);
-            self.set_latest(series, entry.change.time.saturating_add(1), 0);
+        let Some(series) = series(entry) else {
+            return;
+        };
+        let time = entry.change.time;
+        let old = self.records.get(series.digest()).unwrap_or_default();
+        if old[0] <= time {
+            self.replace_latest(series, old, [time.saturating_add(1), 0, 0, 0]);
         }
     }
 
-    fn set_latest(&mut self, series: Series, time: Timestamp, bytes: u64) {
-        let replaced = self.latest.insert(series, (time, bytes));
-        let was_live = replaced.is_some_and(|(_, bytes)| bytes > 0);
+    fn replace_totals(&mut self, old: Record, new: Record) {
+        let totals = [
+            &mut self.live_bytes,
+            &mut self.counts.stored,
+            &mut self.counts.open,
+        ];
+        for (total, at) in totals.into_iter().zip(1..) {
+            *total = (*total + new[at]).saturating_sub(old[at]);
+        }
+    }
+
+    fn replace_latest(&mut self, series: Series, old: Record, new: Record) {
+        self.records.insert(series.digest(), new);
+        self.replace_totals(old, new);
         let count = match series {
             Series::Snapshot(_) => return,
             Series::DuplicatedKey(_) | Series::DisplacedRow(_) => &mut self.duplicated_keys,
             Series::WithheldRow(_) => &mut self.withheld_rows,
         };
-        *count = *count + usize::from(bytes > 0) - usize::from(was_live);
+        let is_live = |[_, bytes, ..]: Record| usize::from(bytes > 0);
+        *count = *count + is_live(new) - is_live(old);
     }
 
     /// Returns whether any live line ends when its key is unique again.
@@ -221,13 +311,27 @@ impl Index {
 
     /// Returns the timestamp of the latest lines in `series`, unless a tombstone has removed them.
     fn live_since(&self, series: Series) -> Option<Timestamp> {
-        let (time, bytes) = *self.latest.get(&series)?;
+        let (time, bytes) = self.latest_of(series)?;
         (bytes > 0).then_some(time)
     }
 
     /// Returns whether an entry with this id is stored.
     pub fn contains(&self, entry: &Entry) -> bool {
-        self.ids.contains(&hash(&entry.id))
+        self.records.get(digest(&entry.id)).is_some()
+    }
+
+    /// Returns whether `entry` was added at its position, and is neither a tombstone, nor a repetition
+    /// of an earlier line, nor superseded.
+    pub fn is_live(&self, entry: &Entry) -> bool {
+        let first = self.records.get(digest(&entry.id));
+        first == Some([entry.position, 0, 0, 0])
+            && !is_tombstone(entry)
+            && !self.is_superseded(entry)
+    }
+
+    /// Returns whether any added entry is not [live](Self::is_live).
+    pub fn has_dead_lines(&self) -> bool {
+        self.stored_bytes > self.live_bytes
     }
 
     /// Returns whether a later dead letter or a tombstone supersedes `entry`.
@@ -262,6 +366,12 @@ impl Index {
     }
 
     fn latest(&self, entry: &Entry) -> Option<(Timestamp, u64)> {
-        self.latest.get(&series(entry)?).copied()
+        self.latest_of(series(entry)?)
+    }
+
+    fn latest_of(&self, series: Series) -> Option<(Timestamp, u64)> {
+        self.records
+            .get(series.digest())
+            .map(|[time, bytes, ..]| (time, bytes))
     }
 }

@@ -178,6 +178,6 @@ impl Prepare {
                 rows.try_for_each(|row| self.dead_letters.keep(&row).map(drop))?;
             }
         }
-        Ok(())
+        self.dead_letters.flush()
     }
 }

@@ -1,14 +1,16 @@
 //! Appends to a dead-letter file, and compacts it by removing superseded lines.
 
 use std::fs::File;
-use std::io::{self, BufRead as _, BufReader, BufWriter, Seek as _, SeekFrom, Write as _};
+use std::io::{self, BufRead as _, BufReader, Seek as _, SeekFrom, Write as _};
 use std::path::{Path, PathBuf};
 
+use mz_sink_core::dead_letter::Entry;
 use mz_sink_core::dead_letter::index::{self, Index};
 use mz_sink_core::duplicates::ResolvedViolations;
 use mz_sink_message::{Message, quoted_setting, text};
 
 use super::file::{self, LetterFileError};
+use super::{ViolationLines, new_index};
 
 /// The factor by which a file may exceed its size limit while other workers' locks prevent
 /// compaction.
@@ -19,26 +21,43 @@ pub(super) struct Appender {
     path: PathBuf,
     file: File,
     index: Index,
+    /// The offsets of the lines about duplicated keys.
+    violations: ViolationLines<1>,
     /// How many bytes at the start of the file `index` covers.
     indexed: u64,
 }
 
-/// Calls `visit` with each complete line from `offset` on, and returns the offset after the last
-/// one.
+/// Calls `visit` with each complete line from `offset` on, and with that line's offset. Returns the
+/// offset after the last one.
 fn read_lines(
     file: &File,
     mut offset: u64,
-    mut visit: impl FnMut(&[u8]) -> io::Result<()>,
+    mut visit: impl FnMut(&[u8], u64) -> io::Result<()>,
 ) -> io::Result<u64> {
     let mut reader = BufReader::new(file);
     let mut line = Vec::new();
     reader.seek(SeekFrom::Start(offset))?;
     while reader.read_until(b'\n', &mut line)? > 0 && line.ends_with(b"\n") {
-        visit(&line)?;
+        visit(&line, offset)?;
         offset += line.len() as u64;
         line.clear();
     }
     Ok(offset)
+}
+
+fn read_line(file: &File, offset: u64) -> io::Result<Vec<u8>> {
+    let mut reader = BufReader::with_capacity(2 << 10, file);
+    let mut line = Vec::new();
+    reader.seek(SeekFrom::Start(offset))?;
+    reader.read_until(b'\n', &mut line)?;
+    Ok(line)
+}
+
+/// Parses a line, whose offset becomes its position.
+fn parse(line: &[u8], offset: u64) -> Option<Entry> {
+    let mut entry = index::parse(line)?;
+    entry.position = offset;
+    Some(entry)
 }
 
 impl Appender {
@@ -46,7 +65,8 @@ impl Appender {
         Ok(Self {
             path: path.into(),
             file: file::open_to_append(path)?,
-            index: Index::default(),
+            index: new_index(),
+            violations: ViolationLines::default(),
             indexed: 0,
         })
     }
@@ -109,24 +129,45 @@ impl Appender {
             return Ok(());
         }
         let mut tombstones = String::new();
-        read_lines(&self.file, 0, |line| {
-            let entry = resolved
-                .select(line)
-                .filter(|entry| !self.index.is_superseded(entry));
+        let mut resolve = |line: &[u8]| {
+            let entry = resolved.select(line);
+            let entry = entry.filter(|entry| !self.index.is_superseded(entry));
             tombstones.extend(entry.as_ref().and_then(index::tombstone));
-            Ok(())
-        })?;
+            entry.is_some()
+        };
+        let Some(keys) = resolved.keys() else {
+            read_lines(&self.file, 0, |line, _| {
+                resolve(line);
+                Ok(())
+            })?;
+            return self.write(tombstones.as_bytes());
+        };
+        let mut settled = Vec::new();
+        for key in keys {
+            let mut is_settled = true;
+            for [offset] in self.violations.of(key) {
+                let line = read_line(&self.file, offset)?;
+                let is_live = |entry| self.index.is_live(&entry);
+                is_settled &= resolve(&line) || !parse(&line, offset).is_some_and(is_live);
+            }
+            settled.extend(is_settled.then_some(key));
+        }
+        settled.iter().for_each(|key| self.violations.remove(key));
         self.write(tombstones.as_bytes())
     }
 
     /// Indexes the lines that any worker has appended, and compacts the file if that is due.
     fn catch_up(&mut self) -> io::Result<()> {
         if self.file.metadata()?.len() < self.indexed {
-            (self.index, self.indexed) = Default::default();
+            self.index = new_index();
+            self.violations = ViolationLines::default();
+            self.indexed = 0;
         }
-        self.indexed = read_lines(&self.file, self.indexed, |line| {
-            if let Some(entry) = index::parse(line) {
-                self.index.add(&entry);
+        self.indexed = read_lines(&self.file, self.indexed, |line, offset| {
+            if let Some(entry) = parse(line, offset)
+                && self.index.add(&entry)
+            {
+                self.violations.add(&entry, [offset]);
             }
             Ok(())
         })?;
@@ -148,13 +189,11 @@ impl Appender {
 
     fn compact(&self) -> io::Result<()> {
         file::replace(&self.path.canonicalize()?, &self.file, |new| {
-            let mut new = BufWriter::new(new);
-            let mut kept = Index::default();
-            read_lines(&self.file, 0, |line| match index::parse(line) {
-                Some(entry) if self.index.is_superseded(&entry) || !kept.add(&entry) => Ok(()),
+            let copy_if_live = |line: &[u8], offset| match parse(line, offset) {
+                Some(entry) if !self.index.is_live(&entry) && offset < self.indexed => Ok(()),
                 _ => new.write_all(line),
-            })?;
-            new.flush()
+            };
+            read_lines(&self.file, 0, copy_if_live).map(drop)
         })
     }
 }

@@ -6,13 +6,17 @@
 //! file and renames it over the old one. A crash therefore leaves either the old or the new file.
 
 use std::fs::{File, OpenOptions, TryLockError};
-use std::io::{self, Read, Seek, SeekFrom, Write};
+use std::io::{self, BufRead as _, BufReader, BufWriter, Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use mz_sink_core::dead_letter::{Entry, Letters, ReadError};
+use mz_sink_core::dead_letter::index::Index;
+use mz_sink_core::dead_letter::{Entry, Line, ReadError};
+use mz_sink_files::Mode;
 use mz_sink_message::{Message, command};
+
+use super::new_index;
 
 /// Why a dead-letter file cannot be used. Never contains row values.
 #[derive(Debug, thiserror::Error)]
@@ -66,7 +70,10 @@ impl LetterFileError {
     }
 }
 
-fn io_error(path: &Path, what: &'static str) -> impl FnOnce(io::Error) -> LetterFileError {
+pub(super) fn io_error(
+    path: &Path,
+    what: &'static str,
+) -> impl FnOnce(io::Error) -> LetterFileError {
     let path = path.to_owned();
     move |error| LetterFileError::Io { path, what, error }
 }
@@ -144,8 +151,7 @@ fn end_last_line(mut file: &File) -> io::Result<()> {
         return Ok(());
     }
     // A line that fails to parse is complete, but in a newer format.
-    let parsed = Letters::parse(&String::from_utf8_lossy(line));
-    if parsed.is_ok_and(|letters| letters.fragment.is_some()) {
+    if let Ok(Line::Fragment(_)) = Line::parse(&String::from_utf8_lossy(line), 1) {
         tracing::warn!(
             bytes = line.len(),
             "dropping the last dead letter, which was only partly written; its row will be \
@@ -158,14 +164,18 @@ fn end_last_line(mut file: &File) -> io::Result<()> {
     file.sync_data()
 }
 
-/// A parsed dead-letter file, which an operator's command lists or removes lines from.
+/// An indexed dead-letter file, which an operator's command lists or removes lines from. Lines that
+/// are appended later are not seen.
 #[derive(Debug)]
 pub struct LetterFile {
     path: PathBuf,
-    /// The exclusively locked file, or `None` if it was only read.
-    file: Option<File>,
-    /// The dead letters in the file.
-    pub letters: Letters,
+    file: File,
+    is_locked: bool,
+    index: Index,
+    /// The number of lines that were read, without the fragment.
+    lines: usize,
+    /// The last line, if its write was interrupted.
+    pub fragment: Option<String>,
 }
 
 impl LetterFile {
@@ -198,21 +208,72 @@ impl LetterFile {
         }
     }
 
-    fn parse(path: &Path, mut file: File, is_locked: bool) -> Result<Self, LetterFileError> {
-        let mut text = Vec::new();
-        file.read_to_end(&mut text)
-            .map_err(io_error(path, "read"))?;
-        // Decode lossily, so that the parser reports a damaged line by its number.
-        let letters = Letters::parse(&String::from_utf8_lossy(&text));
-        let path = path.into();
-        match letters {
-            Ok(letters) => Ok(Self {
-                path,
-                file: is_locked.then_some(file),
-                letters,
-            }),
-            Err(error) => Err(LetterFileError::Content { path, error }),
+    fn parse(path: &Path, file: File, is_locked: bool) -> Result<Self, LetterFileError> {
+        let mut index = new_index();
+        let mut lines = 0;
+        let mut fragment = None;
+        for line in parse_lines(path, &file) {
+            match line? {
+                Line::Entry(entry) => drop(index.add(&entry)),
+                Line::Blank => {}
+                Line::Fragment(text) => {
+                    fragment = Some(text);
+                    break;
+                }
+            }
+            lines += 1;
         }
+        Ok(Self {
+            path: path.into(),
+            file,
+            is_locked,
+            index,
+            lines,
+            fragment,
+        })
+    }
+
+    /// Reads the dead letters and the displacements, the oldest first.
+    fn live_entries(
+        &self,
+    ) -> Result<impl Iterator<Item = Result<Entry, LetterFileError>>, LetterFileError> {
+        (&self.file)
+            .rewind()
+            .map_err(io_error(&self.path, "read"))?;
+        let lines = parse_lines(&self.path, &self.file).take(self.lines);
+        Ok(lines.filter_map(|line| match line {
+            Ok(Line::Entry(entry)) if self.index.is_live(&entry) => Some(Ok(*entry)),
+            Ok(_) => None,
+            Err(error) => Some(Err(error)),
+        }))
+    }
+
+    /// Calls `visit` with each dead letter, the oldest first.
+    ///
+    /// # Errors
+    /// Returns an error if the file can no longer be read.
+    pub fn for_each(&mut self, mut visit: impl FnMut(Entry)) -> Result<(), LetterFileError> {
+        for entry in self.live_entries()? {
+            let entry = entry?;
+            if !entry.displaced {
+                visit(entry);
+            }
+        }
+        Ok(())
+    }
+
+    /// Writes a dead-letter file with only the entries for which `keeps` is true.
+    ///
+    /// # Errors
+    /// Returns an error if this file cannot be read, or `out` cannot be written.
+    pub fn copy(&self, keeps: impl Fn(&Entry) -> bool, out: &mut dyn Write) -> io::Result<()> {
+        for entry in self.live_entries().map_err(io::Error::other)? {
+            let entry = entry.map_err(io::Error::other)?;
+            if keeps(&entry) {
+                writeln!(out, "{}", entry.line)?;
+            }
+        }
+        out.write_all(self.fragment.as_deref().unwrap_or_default().as_bytes())
     }
 
     /// Atomically removes the entries for which `keeps` returns false.
@@ -220,43 +281,54 @@ impl LetterFile {
     /// # Errors
     /// Returns an error if the new file cannot be written. The old file is then unchanged.
     pub fn keep_only(&mut self, keeps: impl Fn(&Entry) -> bool) -> Result<(), LetterFileError> {
-        let Some(file) = &self.file else {
+        if !self.is_locked {
             return Err(LetterFileError::InUse(self.path.clone()));
-        };
-        let kept = self.letters.text(keeps);
-        replace(&self.path, file, |new| new.write_all(kept.as_bytes()))
+        }
+        replace(&self.path, &self.file, |new| self.copy(keeps, new))
             .map_err(io_error(&self.path, "written"))
     }
 }
 
-fn open(path: &Path) -> Result<File, LetterFileError> {
+/// Parses `file` from its current position.
+pub(super) fn parse_lines(
+    path: &Path,
+    file: &File,
+) -> impl Iterator<Item = Result<Line, LetterFileError>> {
+    let mut reader = BufReader::with_capacity(64 << 10, file);
+    let mut bytes = Vec::new();
+    (1..).map_while(move |number| {
+        bytes.clear();
+        match reader.read_until(b'\n', &mut bytes) {
+            Ok(0) => return None,
+            Ok(_) => {}
+            Err(error) => return Some(Err(io_error(path, "read")(error))),
+        }
+        // Decode lossily, so that the parser reports a damaged line by its number.
+        let line = Line::parse(&String::from_utf8_lossy(&bytes), number);
+        Some(line.map_err(|error| LetterFileError::Content {
+            path: path.into(),
+            error,
+        }))
+    })
+}
+
+pub(super) fn open(path: &Path) -> Result<File, LetterFileError> {
     if path.exists() && !path.is_file() {
         return Err(LetterFileError::NotAFile(path.into()));
     }
     File::open(path).map_err(io_error(path, "read"))
 }
 
-/// Replaces the file `old` at the canonical `path` with one that `fill` writes.
+/// Replaces the exclusively locked file `old` at the canonical `path` with one that `fill` writes.
 pub(super) fn replace(
     path: &Path,
     old: &File,
-    fill: impl FnOnce(&mut File) -> io::Result<()>,
+    fill: impl FnOnce(&mut dyn Write) -> io::Result<()>,
 ) -> io::Result<()> {
-    let new = path.with_added_extension("new");
-    // Remove a temporary file left by a crash. The exclusive lock on the old file ensures that no
-    // other process is writing it.
-    match std::fs::remove_file(&new) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-        _ => {}
-    }
-    let mut file = OpenOptions::new()
-        .write(true)
-        .create_new(true)
-        .mode(0o600)
-        .open(&new)?;
-    file.set_permissions(old.metadata()?.permissions())?;
-    fill(&mut file)?;
-    file.sync_all()?;
-    std::fs::rename(&new, path)?;
-    File::open(path.parent().unwrap_or(path))?.sync_all()
+    let fill = |file: &mut File| {
+        let mut out = BufWriter::new(file);
+        fill(&mut out)?;
+        out.flush()
+    };
+    mz_sink_files::replace_exclusively(path, fill, Mode::Exact(old.metadata()?.permissions()))
 }

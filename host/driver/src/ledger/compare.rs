@@ -6,14 +6,13 @@ use std::sync::Arc;
 
 use mz_sink_core::batch::{Access, BatchRows};
 use mz_sink_core::chunk::Chunk;
-use mz_sink_core::dead_letter::Entry;
 use mz_sink_core::duplicates::DuplicateKeys;
 use mz_sink_core::ledger::{Fingerprints, Layout, Plan, RowCodec, Run, State, Table, Version};
 use mz_sink_core::release::CHUNK_BYTES;
 use mz_sink_core::types::{Frontier, Op, Timestamp, View};
 
 use super::Error;
-use super::letters::Letters;
+use super::letters::{Letters, Refusal};
 use super::log::{Log, Sorter};
 use super::scan::Scan;
 use super::spool::Spool;
@@ -140,11 +139,8 @@ impl ViewRows<'_> {
         }
 
         let refused = self.last_refusals(table, letters).await?;
-        for (key, letter) in refused
-            .iter()
-            .filter(|(_, last)| last.change.op == "delete")
-        {
-            let version = Version::new(letter.change.time, State::Rejected);
+        for (key, letter) in refused.iter().filter(|(_, last)| !last.is_put()) {
+            let version = Version::new(letter.time, State::Rejected);
             for sorter in all.iter_mut().chain([&mut marks]) {
                 sorter.push(self.log, key, version).await?;
             }
@@ -171,7 +167,7 @@ impl ViewRows<'_> {
                     let letter = refused.get(&key);
                     let letter = letter.filter(|letter| letter.has_row(self.view, &chunk, row));
                     if is_marked || letter.is_some() {
-                        let time = letter.map_or(time, |letter| letter.change.time);
+                        let time = letter.map_or(time, |letter| letter.time);
                         let version = Version::new(time, State::Rejected);
                         for sorter in all.iter_mut().chain([&mut marks]) {
                             sorter.push(self.log, &key, version).await?;
@@ -221,7 +217,7 @@ impl ViewRows<'_> {
         time: Timestamp,
         spool: &mut Spool,
     ) -> Result<(), Error> {
-        let is_put = |all: &[Entry]| all.last().is_some_and(|last| last.change.op == "put");
+        let is_put = |all: &[Refusal]| all.last().is_some_and(Refusal::is_put);
         let refused = letters.by_key.iter().filter(|(_, all)| is_put(all));
         let mut keys = Vec::from_iter(refused.map(|(key, _)| key.clone()));
         keys.sort_unstable();
@@ -244,15 +240,14 @@ impl ViewRows<'_> {
         &mut self,
         table: &Table,
         letters: Option<&'l Letters>,
-    ) -> Result<BTreeMap<Vec<u8>, &'l Entry>, Error> {
+    ) -> Result<BTreeMap<Vec<u8>, &'l Refusal>, Error> {
         let letters = letters.iter().flat_map(|letters| &letters.by_key);
-        let (keys, newest): (Vec<_>, Vec<_>) = letters
+        let (keys, newest): (Vec<_>, Vec<&Refusal>) = letters
             .filter_map(|(key, all)| Some((key.clone(), all.last()?)))
             .unzip();
         let found = self.log.look_up(&table.runs, &keys).await?;
         let last = keys.into_iter().zip(newest).zip(found);
-        let last =
-            last.filter(|((_, letter), entries)| entries.doubt() == Some(letter.change.time));
+        let last = last.filter(|((_, letter), entries)| entries.doubt() == Some(letter.time));
         Ok(last.map(|(letter, _)| letter).collect())
     }
 

@@ -70,27 +70,27 @@ impl ViewRows<'_> {
 
     /// Spools a delete for each key that is missing from the snapshot at `time` but may still be at
     /// the receiver, according to the ledger table `old`. Also repeats the rejected deletes in
-    /// `dead_letters`, because `old` counts them as delivered.
+    /// `rejected_deletes`, because `old` counts them as delivered.
     ///
     /// Returns the runs that replace `old`: the snapshot's entries, and in-doubt entries for the
     /// deleted keys in case the snapshot is interrupted.
     pub(super) async fn replace_with_deletes(
         &mut self,
         old: &Table,
-        dead_letters: &[Entry],
+        rejected_deletes: &[Entry],
         (committed, time): (Option<Frontier>, Timestamp),
         spool: &mut Spool,
     ) -> Result<Vec<Run>, Error> {
         let mut marks = self.sorter();
         marks.runs = self.record().await?;
-        if old.runs.is_empty() && dead_letters.is_empty() {
+        if old.runs.is_empty() && rejected_deletes.is_empty() {
             return Ok(marks.runs);
         }
         let mut ordinal = marks.runs.iter().map(|run| run.entries as u32).sum::<u32>();
         let identity = Layout::identifying(self.view);
         let present = self.keys_of(&marks.runs, &identity).await?;
         let mut candidates = self.candidates(old, committed, &identity).await?;
-        candidates.extend(self.rejected_deletes(dead_letters, &identity).await?);
+        candidates.extend(self.rejected_deletes(rejected_deletes, &identity).await?);
 
         let mut present = Scan::open(self.log, &present, None).await?;
         let mut scan = Scan::open(self.log, &candidates, None).await?;
@@ -141,19 +141,18 @@ impl ViewRows<'_> {
         marks.finish(self.log).await
     }
 
-    /// Stages a lowest-ranked [candidate](Self::candidates) for each delete in `dead_letters`.
+    /// Stages a lowest-ranked [candidate](Self::candidates) for each delete in `rejected_deletes`.
     /// These candidates have only key columns, because another column may have caused the
     /// rejection.
     async fn rejected_deletes(
         &mut self,
-        dead_letters: &[Entry],
+        deletes: &[Entry],
         identity: &Layout,
     ) -> Result<Vec<Run>, Error> {
         let mut sorter = self.sorter();
         let view = self.view;
         let codec = RowCodec::new(view, identity, self.log.manifest.seed);
-        let is_delete = |letter: &&Entry| letter.change.op == "delete";
-        for entry in dead_letters.iter().filter(is_delete) {
+        for entry in deletes {
             let Some(key) = key_of(entry, view, &codec) else {
                 continue;
             };

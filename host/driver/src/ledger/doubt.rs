@@ -46,7 +46,7 @@ impl Ledger {
         self.rejections = Some(Rejections::new(tag, Vec::new(), prepare));
         if !self.marks_pieces() {
             self.replayed = self.last_changes(write).await?;
-            return self.record_doubts(write).await;
+            return self.record_doubts(prepare, write).await;
         }
         let now = self.log.manifest.next_sequence();
         self.command_start.get_or_insert(now);
@@ -171,7 +171,7 @@ impl Ledger {
         self.log.publish_and_collect(false).await
     }
 
-    async fn record_doubts(&mut self, write: &Write) -> Result<(), Error> {
+    async fn record_doubts(&mut self, prepare: &Prepare, write: &Write) -> Result<(), Error> {
         let version = Version::new(self.log.manifest.latest, State::Rejected);
         let mut tables = self.log.manifest.tables.clone();
         let mut key = Vec::new();
@@ -187,8 +187,12 @@ impl Ledger {
             let mut doubts = Sorter::new(sort_memory(self.memory));
             let current = self.replayed.iter().filter(|event| event.view == view.name);
             let current = BTreeSet::from_iter(current.map(|event| &event.key));
-            let chunks = write.segments.iter().flat_map(|segment| &segment.chunk);
-            for chunk in chunks.filter(|chunk| chunk.view == index) {
+            for segment in write
+                .segments
+                .iter()
+                .filter(|segment| segment.view == index)
+            {
+                let chunk = &*prepare.rows_of(segment).map_err(crate::batch::lost)?;
                 // Skip a repair's deletes: they can name keys that the sink never wrote, and a
                 // resync must not delete those again.
                 let is_recorded =

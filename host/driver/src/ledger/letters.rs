@@ -4,11 +4,11 @@
 use std::collections::HashMap;
 
 use mz_sink_core::chunk::Chunk;
-use mz_sink_core::dead_letter::{Entry, KEY_VIOLATION};
+use mz_sink_core::dead_letter::{Entry, KEY_VIOLATION, row_digest};
 use mz_sink_core::delivery::{AWAITS_RECORD, Letter};
 use mz_sink_core::ledger::{Layout, RowCodec};
 use mz_sink_core::session::Write;
-use mz_sink_core::types::{Envelope, Frontier, View};
+use mz_sink_core::types::{Envelope, Frontier, Timestamp, View};
 
 use super::{Error, Ledger, ReadDeadLetters};
 use crate::batch::Prepare;
@@ -17,8 +17,36 @@ use crate::disk::blocking;
 /// The open dead letters of one view by their ledger keys, the oldest first.
 #[derive(Default)]
 pub(super) struct Letters {
-    pub(super) by_key: HashMap<Vec<u8>, Vec<Entry>>,
+    pub(super) by_key: HashMap<Vec<u8>, Vec<Refusal>>,
     committed: Frontier,
+}
+
+/// What the ledger needs to know of a dead letter.
+#[derive(Clone, Copy)]
+pub(super) struct Refusal {
+    pub(super) time: Timestamp,
+    /// The [digest](Entry::row_digest) of a put's row, or `None` for a delete.
+    row: Option<[u8; 16]>,
+    awaits_record: bool,
+}
+
+impl Refusal {
+    fn of(entry: &Entry) -> Self {
+        Self {
+            time: entry.change.time,
+            row: entry.row_digest(),
+            awaits_record: entry.category == AWAITS_RECORD,
+        }
+    }
+
+    pub(super) fn is_put(&self) -> bool {
+        self.row.is_some()
+    }
+
+    /// Whether the dead letter has the given change of its key, at any timestamp.
+    pub(super) fn has_row(&self, view: &View, chunk: &Chunk, row: usize) -> bool {
+        self.row == row_digest(view, chunk, row)
+    }
 }
 
 impl Letters {
@@ -31,21 +59,30 @@ impl Letters {
         row: usize,
     ) -> Option<Letter> {
         let letters = self.by_key.get(key)?;
-        let own = letters.binary_search_by_key(&chunk.timestamps[row], |letter| letter.change.time);
+        let own = letters.binary_search_by_key(&chunk.timestamps[row], |letter| letter.time);
         let letter = &letters[own.unwrap_or(letters.len() - 1)];
         Some(Letter {
-            time: letter.change.time,
+            time: letter.time,
             has_row: letter.has_row(view, chunk, row),
-            is_final: letter.category == AWAITS_RECORD && letter.change.time >= self.committed,
+            is_final: letter.awaits_record && letter.time >= self.committed,
         })
     }
 }
 
-/// Returns all stored dead letters of `view`.
-pub(super) fn letters_of(read: &ReadDeadLetters, view: &View) -> Result<Vec<Entry>, Error> {
-    let mut letters = blocking(read).map_err(Error::DeadLetters)?;
-    letters.retain(|letter| letter.view == view.name);
-    Ok(letters)
+/// Returns what `select` takes from each stored dead letter of `view`.
+pub(super) fn letters_of<T>(
+    read: &ReadDeadLetters,
+    view: &View,
+    mut select: impl FnMut(Entry) -> Option<T>,
+) -> Result<Vec<T>, Error> {
+    let mut selected = Vec::new();
+    let mut visit = |letter: Entry| {
+        if letter.view == view.name {
+            selected.extend(select(letter));
+        }
+    };
+    blocking(|| read(&mut visit)).map_err(Error::DeadLetters)?;
+    Ok(selected)
 }
 
 /// Returns the ledger key of the row in `letter`.
@@ -67,29 +104,39 @@ impl Ledger {
             .info
             .lower
             .min(write.info.committed.unwrap_or_default());
-        let mut entries = blocking(|| {
-            let entries = (self.dead_letters)().unwrap_or_default().into_iter();
-            // An event's own dead letter counts in its batch, even if a later one supersedes it.
-            let is_event =
-                |entry: &Entry| self.mode.sends_events() && entry.change.time >= committed;
-            let (new, mut old): (Vec<_>, Vec<_>) = entries.partition(is_event);
-            (prepare.open_letters.iter()).for_each(|open| open.retain_open(&mut old));
-            [old, new].concat()
-        });
-        entries.sort_by_key(|entry| entry.change.time);
-        let of_view = |(view, index): (&View, u32)| {
-            let codec = RowCodec::new(view, &Layout::of(view, Envelope::Upsert), 0);
-            let mut by_key = HashMap::<_, Vec<_>>::new();
-            for entry in entries.extract_if(.., |entry| entry.view == view.name) {
-                if let Some(key) = key_of(&entry, view, &codec)
-                    && entry.category != KEY_VIOLATION
-                    && (resync_of.contains(&index) || entry.change.time >= committed)
-                {
-                    by_key.entry(key).or_default().push(entry);
-                }
-            }
-            Letters { by_key, committed }
+        let codec = |view| RowCodec::new(view, &Layout::of(view, Envelope::Upsert), 0);
+        let codecs = Vec::from_iter(write.views.iter().map(codec));
+        let none = |_| Letters {
+            by_key: HashMap::new(),
+            committed,
         };
-        write.views.iter().zip(0..).map(of_view).collect()
+        let mut letters = Vec::from_iter(write.views.iter().map(none));
+        let read = blocking(|| {
+            let is_open = prepare.open_letters.as_ref().map(|open| open.filter());
+            (self.dead_letters)(&mut |entry| {
+                let Some(index) = write.views.iter().position(|view| view.name == entry.view)
+                else {
+                    return;
+                };
+                let is_new = entry.change.time >= committed;
+                // An event's own dead letter counts in its batch, even if a later one supersedes it.
+                let counts = (is_new && self.mode.sends_events())
+                    || is_open.as_ref().is_none_or(|is_open| is_open(&entry));
+                if counts
+                    && entry.category != KEY_VIOLATION
+                    && (is_new || resync_of.contains(&(index as u32)))
+                    && let Some(key) = key_of(&entry, &write.views[index], &codecs[index])
+                {
+                    let of_key = letters[index].by_key.entry(key);
+                    let of_key = of_key.or_insert_with(|| Vec::with_capacity(1));
+                    let at = of_key.partition_point(|other| other.time <= entry.change.time);
+                    of_key.insert(at, Refusal::of(&entry));
+                }
+            })
+        });
+        if read.is_err() {
+            letters.iter_mut().for_each(|view| view.by_key.clear());
+        }
+        letters
     }
 }

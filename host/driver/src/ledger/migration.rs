@@ -84,10 +84,10 @@ impl Ledger {
 
         // A dead letter proves that its key came from the view.
         let codec = self.codec(view);
-        for letter in letters_of(&self.dead_letters, view)?.iter() {
-            if let Some(key) = key_of(letter, view, &codec) {
-                foreign.remove(&key);
-            }
+        for key in letters_of(&self.dead_letters, view, |letter| {
+            key_of(&letter, view, &codec)
+        })? {
+            foreign.remove(&key);
         }
         Ok(foreign)
     }

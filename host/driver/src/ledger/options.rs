@@ -4,8 +4,8 @@ use mz_sink_core::dead_letter::Entry;
 
 use super::store::LedgerStore;
 
-/// Reads the sink's dead letters. May block.
-pub type ReadDeadLetters = Box<dyn Fn() -> Result<Vec<Entry>, String> + Send + Sync>;
+/// Passes each of the sink's stored dead letters to a callback. May block.
+pub type ReadDeadLetters = Box<dyn Fn(&mut dyn FnMut(Entry)) -> Result<(), String> + Send + Sync>;
 
 /// Configures the ledger of a run.
 #[non_exhaustive]
@@ -32,7 +32,7 @@ impl LedgerOptions {
         Self {
             store,
             max_bytes: u64::MAX,
-            dead_letters: Box::new(|| Ok(Vec::new())),
+            dead_letters: Box::new(|_| Ok(())),
             may_be_shared: false,
         }
     }

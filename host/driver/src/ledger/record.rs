@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::pin::Pin;
 
 use mz_sink_core::batch::BatchInfo;
+use mz_sink_core::dead_letter::Entry;
 use mz_sink_core::delivery::DeliveryMode;
 use mz_sink_core::ledger::{
     self, Corrupt, Layout, LedgerBug, Mode, Plan, State, Table, Version, has_ledger_bug,
@@ -333,8 +334,9 @@ impl Ledger {
                 Version::new(time, State::Rejected)
             };
             if self.envelope == Envelope::Upsert {
-                let letters = letters_of(&self.dead_letters, view)?;
-                if self.mode.shares_target() && !letters.is_empty() {
+                let key_of = |letter| key_of(&letter, view, &codec);
+                let keys = letters_of(&self.dead_letters, view, key_of)?;
+                if self.mode.shares_target() && !keys.is_empty() {
                     tracing::warn!(
                         sink_id = %self.sink_id,
                         view = %view.name,
@@ -342,8 +344,7 @@ impl Ledger {
                          letters were ever put, so they get no deletes until a put succeeds"
                     );
                 }
-                let key_of = |letter| key_of(letter, view, &codec);
-                for key in letters.iter().filter_map(key_of) {
+                for key in keys {
                     doubts.push(&mut self.log, &key, rejected).await?;
                 }
             }
@@ -445,7 +446,8 @@ impl Ledger {
                 };
                 let mut letters = Vec::new();
                 if convertible.is_some() {
-                    letters = letters_of(&self.dead_letters, view)?;
+                    let delete = |letter: Entry| (letter.change.op == "delete").then_some(letter);
+                    letters = letters_of(&self.dead_letters, view, delete)?;
                 }
                 let old = convertible.unwrap_or_default();
                 marks = rows

@@ -95,4 +95,12 @@ impl DeadLetters for Rejections {
         };
         self.log.keep(&marked)
     }
+
+    fn flush(&self) -> io::Result<()> {
+        self.log.flush()
+    }
+
+    fn needs_flush(&self) -> bool {
+        self.log.needs_flush()
+    }
 }

@@ -41,11 +41,10 @@ impl Ledger {
             return Ok(None);
         }
         let mut withheld = Chunk::new(0, view.columns.iter().map(|c| &c.ty));
-        for letter in letters_of(&self.dead_letters, view)? {
-            if letter.is_withheld() && letter.change.time < upper {
-                push_change(&mut withheld, view, self.envelope, &letter);
-            }
-        }
+        letters_of(&self.dead_letters, view, |letter| {
+            let is_wanted = letter.is_withheld() && letter.change.time < upper;
+            is_wanted.then(|| push_change(&mut withheld, view, self.envelope, &letter))
+        })?;
         let mut codec = RowCodec::new(view, &layout, self.log.manifest.seed);
         let mut keys = vec![Vec::new(); withheld.rows()];
         for (row, key) in keys.iter_mut().enumerate() {

@@ -11,12 +11,11 @@
 //! the claim.
 
 use futures::future::join_all;
-use mz_sink_core::dead_letter::Entry;
 use mz_sink_core::session::SessionConfig;
 use mz_sink_core::types::Frontier;
-use mz_sink_replay::Replayed;
 use mz_sink_replay::plan::by_view;
 use mz_sink_replay::read::{Committed, ReplayOptions, ViewRead};
+use mz_sink_replay::{Entries, Replayed};
 
 use crate::cursor::Cursor;
 use crate::look_up;
@@ -36,12 +35,12 @@ impl<'a, S: Source> Prefetch<'a, S> {
         sources: &'a mut [S],
         inspection: &Inspection,
         config: &SessionConfig,
-        entries: &[Entry],
+        entries: &Entries,
     ) -> Vec<Self> {
         if sources.is_empty() {
             return Vec::new();
         }
-        let groups = by_view(&inspection.views, config, entries.to_vec()).unwrap_or_default();
+        let groups = by_view(&inspection.views, config, entries.clone()).unwrap_or_default();
         let groups = sources.iter_mut().zip(groups);
         let starts = groups.map(|(source, (index, entries))| {
             Self::start(source, inspection, config, index, entries)
@@ -57,7 +56,7 @@ impl<'a, S: Source> Prefetch<'a, S> {
         inspection: &Inspection,
         config: &SessionConfig,
         index: usize,
-        entries: Vec<Entry>,
+        entries: Entries,
     ) -> Option<Self> {
         let committed = Committed {
             checkpoint: &inspection.checkpoint(config)?,
@@ -85,13 +84,13 @@ impl<'a, S: Source> Prefetch<'a, S> {
     pub(super) async fn finish(
         mut self,
         opened: &Opened,
-        entries: &mut Vec<Entry>,
+        entries: &mut Entries,
     ) -> Option<Replayed> {
         let frontier = self.read.prefetch_end(opened.committed())?;
         self.read_to(frontier).await?;
         let view = &opened.views[self.read.index];
         let replayed = self.read.finish_prefetch(frontier)?;
-        entries.retain(|entry| entry.view != view.name);
+        entries.remove_view(&view.name);
         Some(replayed)
     }
 

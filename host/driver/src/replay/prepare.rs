@@ -1,9 +1,9 @@
 //! Lets a sink do the slow work of a repair or replay, such as computing embeddings, before the
 //! worker is paused. `wit/README.md` describes this under `mz:prepares-repairs`.
 
-use mz_sink_core::dead_letter::Entry;
+use mz_sink_core::release::Segment;
 use mz_sink_core::types::Op;
-use mz_sink_replay::Writes;
+use mz_sink_replay::{Entries, Replayed, Writes};
 use tokio::sync::Mutex;
 
 use super::read::read_all;
@@ -27,7 +27,7 @@ pub(super) async fn prepare<S: Sink>(
     source: &mut impl Source,
     sink: &mut S,
     job: &Job<'_, S>,
-    entries: Vec<Entry>,
+    entries: Entries,
     share: Option<&BudgetShare>,
 ) -> Result<(), ReplayFailure> {
     let config = job.config;
@@ -43,18 +43,28 @@ pub(super) async fn prepare<S: Sink>(
     let Ok(replayed) = replayed else {
         return Ok(());
     };
-    let mut chunks = Vec::new();
-    for chunk in replayed.iter().flat_map(|group| &group.rows) {
-        let puts = (0..chunk.rows()).filter(|row| chunk.op(*row) == Op::Put);
-        chunks.push(select(chunk, puts));
-    }
-    chunks.retain(|chunk| chunk.rows() > 0);
-    if chunks.is_empty() {
+    // A spilled segment has only puts.
+    let only_puts = |segment: Segment| match &segment.chunk {
+        Some(chunk) => {
+            let puts = (0..chunk.rows()).filter(|row| chunk.op(*row) == Op::Put);
+            Segment::alone(select(chunk, puts))
+        }
+        None => segment,
+    };
+    let mut segments = Vec::from_iter(replayed.iter().flat_map(Replayed::segments).map(only_puts));
+    segments.retain(|segment| segment.rows > 0);
+    if segments.is_empty() {
         return Ok(());
     }
     let stored = &opened.stored;
-    let info = Writes::new(stored, &opened.found, &config.component_digest, 0)?.info(&chunks);
-    let mut rows = Rows::new(&opened.admission, info, chunks, config, &opened.views);
+    let info = Writes::new(stored, &opened.found, &config.component_digest, 0)?.info(&segments);
+    let mut rows = Rows::new(
+        &opened.admission,
+        info,
+        (segments, job.spill()),
+        config,
+        &opened.views,
+    );
     rows.refusals.are_ignored = true;
     match write(writer.get_mut(), &rows, Some(stored), stored).await {
         Ok(()) | Err(CommandFailure::Overtaken) => Ok(()),

@@ -1,16 +1,17 @@
 //! Executes the reads that determine the rows of a replay.
 
 use mz_sink_core::classify::ErrorClass;
-use mz_sink_core::dead_letter::Entry;
 use mz_sink_core::decode::Fields;
+use mz_sink_core::release::Segment;
 use mz_sink_core::scan::Scan;
 use mz_sink_core::session::SessionError;
 use mz_sink_core::types::Timestamp;
-use mz_sink_replay::Replayed;
 use mz_sink_replay::plan::plan;
 use mz_sink_replay::read::{Step, ViewRead};
+use mz_sink_replay::{Entries, Replayed};
 use tokio::sync::Mutex;
 
+use super::spilled::SpilledRows;
 use super::{Job, ReplayFailure};
 use crate::budget::BudgetShare;
 use crate::cursor::{Consumer, Cursor, ReadPlan, SnapshotCost, hold_present};
@@ -25,13 +26,13 @@ pub(super) async fn read_all<S: Sink>(
     sink: &Mutex<Writer<'_, S>>,
     job: &Job<'_, S>,
     opened: &Opened,
-    entries: Vec<Entry>,
+    entries: Entries,
     share: Option<&BudgetShare>,
 ) -> Result<Vec<Replayed>, ReplayFailure> {
     let current = sink
         .lock()
         .await
-        .last_events(&opened.stored, &opened.views, &entries)
+        .last_events(&opened.stored, &opened.views, &entries.letters)
         .await;
     let (mut replayed, reads) = plan::<ReplayFailure>(
         opened.committed(),
@@ -44,6 +45,7 @@ pub(super) async fn read_all<S: Sink>(
         let found = &opened.objects[read.index];
         let view = &opened.views[read.index];
         let mut measured: Option<ReadPlan<'_>> = None;
+        let mut segments = Vec::new();
         let mut step = read.start()?;
         loop {
             step = match step {
@@ -62,7 +64,10 @@ pub(super) async fn read_all<S: Sink>(
                     let page = page.map_err(|error| SessionError::of_sink("read-back", error))?;
                     read.handle_page(page.map(|page| (page.rows, page.next)))?
                 }
-                Step::Subscribe(scan) => subscribe(source, *scan, None, &mut read).await?,
+                Step::Subscribe(scan) => {
+                    let spill = job.spilled.as_ref().map(|spilled| (spilled, &mut segments));
+                    subscribe(source, *scan, None, &mut read, spill).await?
+                }
                 Step::SubscribeInPieces(start, end) => {
                     let plan = match measured.take() {
                         Some(plan) => plan.with_config(view, &read.config),
@@ -74,9 +79,15 @@ pub(super) async fn read_all<S: Sink>(
                     let scan = plan.scan(start, end);
                     let cost = plan.cost(share, true);
                     measured = Some(plan);
-                    subscribe(source, scan, cost, &mut read).await?
+                    let spill = job.spilled.as_ref().map(|spilled| (spilled, &mut segments));
+                    subscribe(source, scan, cost, &mut read, spill).await?
                 }
-                Step::Done(rows) => break replayed.push(*rows),
+                Step::Done(mut rows) => {
+                    if let Some(spilled) = &job.spilled {
+                        spilled.add_to(&mut rows, segments, (&job.config.sink_id, view))?;
+                    }
+                    break replayed.push(*rows);
+                }
             };
         }
     }
@@ -88,10 +99,13 @@ async fn subscribe(
     scan: Scan,
     cost: Option<SnapshotCost>,
     read: &mut ViewRead,
+    spill: Option<(&SpilledRows, &mut Vec<Segment>)>,
 ) -> Result<Step, ReplayFailure> {
+    let spill = spill.map(|(spilled, segments)| (spilled, &mut *segments));
+    let mut consumer = Spilling { read, spill };
     let stream = async {
         let mut cursor = Cursor::open(source, scan, cost).await?;
-        while cursor.step(read).await? {}
+        while cursor.step(&mut consumer).await? {}
         Ok::<_, ReplayFailure>(())
     };
     let Err(error) = stream.await else {
@@ -104,6 +118,30 @@ async fn subscribe(
     let step = read.handle_error(is_history_lost)?.ok_or(error)?;
     run(source, "ROLLBACK").await?;
     Ok(step)
+}
+
+/// Passes rows to a read, and moves those that it has selected to the disk.
+struct Spilling<'a> {
+    read: &'a mut ViewRead,
+    spill: Option<(&'a SpilledRows, &'a mut Vec<Segment>)>,
+}
+
+impl Consumer for Spilling<'_> {
+    type Error = ReplayFailure;
+
+    fn columns(&mut self, names: &[String], constant_time: Timestamp) -> Result<(), ReplayFailure> {
+        self.read.columns(names, constant_time)
+    }
+
+    fn row(&mut self, row: &impl Fields) -> Result<(), ReplayFailure> {
+        self.read.row(row)?;
+        if let Some((spilled, segments)) = &mut self.spill
+            && let Some(rows) = self.read.take_rows()
+        {
+            segments.push(spilled.store(rows.into())?);
+        }
+        Ok(())
+    }
 }
 
 impl Consumer for ViewRead {

@@ -60,6 +60,9 @@ const MEASURE_TIMEOUT: Duration = Duration::from_secs(30);
 /// declarations, and usually shows all columns.
 const FIRST_ROWS: u32 = 100;
 
+/// Passes each dead letter of a sink to a callback.
+type VisitDeadLetters<'a> = dyn Fn(&mut dyn FnMut(Entry)) + Send + Sync + 'a;
+
 /// The options of a comparison between a target and its views.
 pub struct VerifyOptions<'a> {
     /// The name of the only view to compare, or `None` for all views.
@@ -77,7 +80,7 @@ pub struct VerifyOptions<'a> {
     pub is_transactional: bool,
     /// Reads the dead letters of the sink. This is called after the target was read, because a
     /// running worker can write more.
-    pub rejected: &'a (dyn Fn() -> Vec<Entry> + Send + Sync),
+    pub rejected: &'a VisitDeadLetters<'a>,
 }
 
 /// Additional options for the comparisons that a worker runs itself.
@@ -90,8 +93,9 @@ pub struct VerifyLimits {
     /// The share of the memory budget for the comparison's snapshots. They wait in the same queue
     /// as the snapshots of workers.
     pub budget: Option<BudgetShare>,
-    /// Whether the returned differences contain hashes instead of row values.
-    pub omits_values: bool,
+    /// The number of differences of each fault that must keep their values. The others may
+    /// [drop](Difference::drop_values) them, so that wide rows use little memory. `None` keeps all.
+    pub max_values: Option<usize>,
     /// Whether the worker has stopped, so that waiting for its next commit is pointless.
     pub is_worker_stopped: bool,
     /// Whether the worker keeps one row of a duplicated key in the target.
@@ -408,9 +412,14 @@ async fn compare_view<S: Source>(
     if side_holds_history && is_exact {
         crate::look_up::run(side, "ROLLBACK").await?;
     }
-    let rejected = crate::disk::blocking(|| (options.rejected)());
-    let is_own = |entry: &&Entry| entry.sink_id == config.sink_id && entry.view == view.name;
-    let rejected = Rejections::new(&form, rejected.iter().filter(is_own));
+    let mut rejected = Rejections::new(&form, []);
+    crate::disk::blocking(|| {
+        (options.rejected)(&mut |entry| {
+            if entry.sink_id == config.sink_id && entry.view == view.name {
+                rejected.add(&form, &entry);
+            }
+        });
+    });
     let clock_ms = form.expiry().map(|expiry| expiry.now_ms);
     let elapsed_ms = began.elapsed().as_millis() as u64;
     let expired = Expired {
@@ -430,7 +439,7 @@ async fn compare_view<S: Source>(
     let listing = Listing {
         other_rows: has_other_rows.then_some(&other_rows),
         max_differences: options.differences.max(min_listed),
-        omits_values: limits.omits_values,
+        max_values: limits.max_values,
         merges_duplicates: envelope != config.envelope,
     };
     let (mut counts, mut differences) = crate::disk::blocking(|| {

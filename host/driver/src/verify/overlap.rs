@@ -6,9 +6,9 @@ use std::hash::BuildHasher;
 
 use foldhash::quality::RandomState;
 use mz_sink_compare::Form;
-use mz_sink_core::dead_letter::Entry;
 use mz_sink_core::session::SessionConfig;
 use mz_sink_core::typed::ValueForm;
+use mz_sink_replay::WrongKeys;
 
 use super::VerifyFailure;
 use super::target::for_each_page;
@@ -26,7 +26,7 @@ pub async fn overlapping_views(
     source: &mut impl Source,
     sink: &mut impl ReadBack,
     config: &SessionConfig,
-    extra: &[Entry],
+    extra: &WrongKeys,
 ) -> Result<BTreeSet<String>, VerifyFailure> {
     let found = async {
         let opened = open(source, &mut Writer::new(sink, None), config).await?;

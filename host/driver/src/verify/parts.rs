@@ -1,13 +1,13 @@
 //! Hash-partitions the rows of each side (the view and the target) by key, so that one pair of
 //! parts fits into memory and can be compared on its own.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::hash::BuildHasher;
 use std::io::{self, BufWriter, Read, Seek, Write};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-use foldhash::quality::{FixedState, RandomState};
+use foldhash::quality::RandomState;
 use mz_sink_compare::{Change, Comparison, Counts, Difference, Rejections, Row};
 use mz_sink_core::types::{Frontier, Timestamp};
 use tempfile::SpooledTempFile;
@@ -98,8 +98,8 @@ pub(super) struct Expired {
 #[derive(Clone, Copy)]
 pub(super) struct Listing<'a> {
     pub(super) max_differences: usize,
-    /// Whether differences hold hashes instead of values, so that wide rows use little memory.
-    pub(super) omits_values: bool,
+    /// See [`VerifyLimits::max_values`](super::VerifyLimits::max_values).
+    pub(super) max_values: Option<usize>,
     /// Whether the target is expected to hold any one of a duplicated key's rows, instead of all of
     /// them.
     pub(super) merges_duplicates: bool,
@@ -303,6 +303,7 @@ fn compare_serially(
     } = of_view;
     let mut counts = Counts::default();
     let mut differences = Vec::new();
+    let mut with_values = Vec::new();
 
     let pairs: Vec<_> = files.into_iter().zip(of_target.files).collect();
     for (view, target) in pairs {
@@ -322,7 +323,7 @@ fn compare_serially(
         };
 
         let size = (view.bytes + target.bytes) * OVERHEAD;
-        let (part_counts, mut found) = if size > memory as u64 && depth < MAX_DEPTH {
+        let (part_counts, found) = if size > memory as u64 && depth < MAX_DEPTH {
             let parts = (2 * size).div_ceil(memory.max(1) as u64).min(PARTS as u64) as usize;
             let deeper = || Parts::at_depth(depth + 1, parts, memory, &folder, &sample);
             let mut of_view = deeper();
@@ -361,18 +362,35 @@ fn compare_serially(
             }
             comparison.finish_with(rejected, left.max_differences)
         };
-        if listing.omits_values {
-            for difference in &mut found {
-                for values in difference.view.iter_mut().chain(&mut difference.target) {
-                    let hash = FixedState::default().hash_one(&*values);
-                    *values = hash.to_le_bytes().into();
-                }
-            }
-        }
         counts.add(part_counts);
+        let first_new = differences.len();
         differences.extend(found);
+        if let Some(max) = listing
+            .max_values
+            .filter(|max| *max < listing.max_differences)
+        {
+            with_values.extend(first_new..differences.len());
+            limit_values(&mut differences, &mut with_values, max);
+        }
     }
     Ok((counts, differences))
+}
+
+/// Leaves their values only to the first `max` keys of each fault. `candidates` has the indexes of the
+/// differences that may still have values, before and after the call.
+fn limit_values(differences: &mut [Difference], candidates: &mut Vec<usize>, max: usize) {
+    candidates.retain(|at| differences[*at].dropped.is_none());
+    candidates.sort_by_key(|at| (differences[*at].fault, &differences[*at].key));
+    let mut kept = BTreeMap::new();
+    candidates.retain(|at| {
+        let difference = &mut differences[*at];
+        let count = kept.entry(difference.fault).or_insert(0);
+        *count += 1;
+        if *count > max {
+            difference.drop_values();
+        }
+        *count <= max
+    });
 }
 
 /// Flushes a part, and rewinds it for reading.
@@ -439,7 +457,7 @@ mod tests {
             };
             let all = Listing {
                 max_differences: usize::MAX,
-                omits_values: false,
+                max_values: None,
                 merges_duplicates: false,
                 other_rows: None,
             };

@@ -139,15 +139,13 @@ impl<T: Target> Run<'_, T> {
         let mut sink = self.instance(None)?;
         let letters = self.letters.clone();
         // The row that remains of a duplicated key is missing until the scenario replays it.
-        let rejected = || {
-            let mut entries = letters.entries();
-            for entry in entries
-                .iter_mut()
-                .filter(|entry| entry.category == "key-violation")
-            {
-                entry.category = Rejections::AWAITS_REPLAY.into();
+        let rejected = |visit: &mut dyn FnMut(Entry)| {
+            for mut entry in letters.entries() {
+                if entry.category == "key-violation" {
+                    entry.category = Rejections::AWAITS_REPLAY.into();
+                }
+                visit(entry);
             }
-            entries
         };
         let options = VerifyOptions {
             view: None,
@@ -427,6 +425,7 @@ mod tests {
             fault: Fault::Different,
             view: Some(rows[0].rest.clone()),
             target: Some(rows[1].rest.clone()),
+            dropped: None,
         };
         assert_eq!(
             line("v", &form, &difference),

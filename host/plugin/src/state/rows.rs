@@ -268,7 +268,7 @@ impl State {
     ) -> wasmtime::Result<Result<(), PullError>> {
         match self.open(batch).map(|lent| lent.refused.contains(row)) {
             Ok(false) => {}
-            // A guest may reject the same row again after a rewind. The row is already durable.
+            // A guest may reject the same row again after a rewind. The row is already stored.
             Ok(true) => return Ok(Ok(())),
             Err(error) => return Ok(Err(error)),
         }
@@ -302,11 +302,9 @@ impl State {
             Err(error) => return Ok(Err(error)),
         };
         lent.refused.insert(row, bytes)?;
-        usage.check(
-            Limit::RejectBytes,
-            lent.refused.bytes(),
-            limits.reject_bytes,
-        )?;
+        let total_bytes = lent.refused.bytes();
+        self.host.flusher = lent.rows.flusher();
+        usage.check(Limit::RejectBytes, total_bytes, limits.reject_bytes)?;
         // The dead letter of a key that was already waiting replaces its earlier one.
         if (bytes > 0 || category != AWAITS_RECORD) && !piece.is_retry {
             account.refuse()?;

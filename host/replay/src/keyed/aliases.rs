@@ -24,15 +24,11 @@ pub(super) struct Aliases {
 }
 
 impl Aliases {
-    pub(super) fn new(view: &View, entries: &[Entry]) -> Self {
-        let mut aliases = Self::default();
-        for entry in entries {
-            if let Some([_, new]) = spellings(view, entry) {
-                let names = aliases.by_new_spelling.entry(new).or_default();
-                names.insert(entry.key.clone());
-            }
+    pub(super) fn add(&mut self, view: &View, entry: &Entry) {
+        if let Some([_, new]) = spellings(view, entry) {
+            let names = self.by_new_spelling.entry(new).or_default();
+            names.insert(entry.key.clone());
         }
-        aliases
     }
 }
 
@@ -57,13 +53,13 @@ impl ViewReplay {
         };
         let is_last = names
             .iter()
-            .any(|name| self.selected.get(name) == Some(&true));
-        self.selected.insert(key.into(), is_last);
+            .any(|name| self.selected.may_write_last(name) == Some(true));
+        self.selected.add(key, is_last);
         if names.iter().any(|name| self.just_duplicated.contains(name)) {
             self.just_duplicated.insert(key.into());
         }
         for name in names {
-            self.missing.remove(name);
+            self.selected.find(name);
         }
         self.aliases.found.insert(key.into(), names.clone());
     }

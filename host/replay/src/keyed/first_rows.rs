@@ -86,7 +86,7 @@ impl ViewReplay {
     /// Like [`Self::duplicates`], but only for the keys whose last replayed event is a withheld row.
     pub(crate) fn duplicates_to_follow(&self) -> Option<FirstRows> {
         let mut first = self.duplicates()?;
-        let withheld = self.entries.iter();
+        let withheld = self.entries.letters.iter();
         let withheld = withheld.filter(|entry| is_placeholder(entry) && entry.message == WITHHELD);
         let keys = BTreeSet::from_iter(withheld.map(|entry| &entry.key));
         first.rows.retain(|key, _| keys.contains(key));

@@ -8,24 +8,21 @@ use mz_sink_core::types::Frontier;
 
 use super::{ViewReplay, kept};
 
-/// The maximum number of keys that a filter lists as SQL literals.
-const MAX_KEYS: usize = 100;
-
 /// The maximum size of the filter, which is far below the server's statement limit of 1,000,000
 /// bytes.
 const MAX_FILTER_BYTES: usize = 256 << 10;
 
 impl ViewReplay {
-    /// Adds a filter to `relation` that selects only the replayed keys. Returns `None` if there are
-    /// too many keys, or if a key's SQL literal might not match its row. The replay would wrongly
+    /// Adds a filter to `relation` that selects only the replayed keys. Returns `None` if it
+    /// would be too long, or if a key's SQL literal might not match its row. The replay would wrongly
     /// delete a row that the filter missed.
     pub(crate) fn select_keys(&self, mut relation: Relation) -> Option<Relation> {
         let view = &self.view;
         let has_exact_key = view.key.iter().all(|at| is_exact(&view.columns[*at].ty));
-        if !has_exact_key || self.entries.len() > MAX_KEYS {
+        if !has_exact_key {
             return None;
         }
-        let keys = self.entries.iter().map(|entry| kept::key(view, entry));
+        let keys = self.entries.iter().map(|entry| kept::key(view, &entry));
         let filter = statements::has_key(&view.key_names(), &keys.collect::<Option<Vec<_>>>()?);
         relation.filter = Some(format!("({filter})"));
         (filter.len() <= MAX_FILTER_BYTES).then_some(relation)
@@ -36,7 +33,7 @@ impl ViewReplay {
     /// view must be read instead.
     pub(crate) fn has_exact_rows(&self) -> bool {
         let mut puts = self.entries.iter().filter(|entry| entry.change.op == "put");
-        puts.all(|entry| !self.missing.contains(&entry.key)) && self.duplicates().is_none()
+        puts.all(|entry| !self.selected.is_missing(&entry.key)) && self.duplicates().is_none()
     }
 
     /// Moves the replay to a later committed `frontier`, reusing the rows from a read filtered by

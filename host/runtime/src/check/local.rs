@@ -29,10 +29,12 @@ pub(super) fn check(deployment: &Deployment, report: &mut Report) -> Result<(), 
     report.extend(findings)?;
     report.add(mz_sink_http::check_secrets(config))?;
     report.add(match &config.dead_letter.path {
-        None if config.dead_letter.store.is_some() => match crate::dead_letters::list(config) {
-            Ok(_) => Finding::ok("dead-letters", "", "the dead-letter table is reachable"),
-            Err(failure) => Finding::new("dead-letters", "", Level::Error, failure.text()),
-        },
+        None if config.dead_letter.store.is_some() => {
+            match crate::dead_letters::summarize(config) {
+                Ok(_) => Finding::ok("dead-letters", "", "the dead-letter table is reachable"),
+                Err(failure) => Finding::new("dead-letters", "", Level::Error, failure.text()),
+            }
+        }
         None => Finding::new(
             "dead-letters",
             "",

@@ -5,7 +5,7 @@ use mz_sink_core::dead_letter::Entry;
 use mz_sink_core::delivery::AWAITS_RECORD;
 use mz_sink_message::{Message, command, command_with, plural};
 
-use super::{delivered_since, list};
+use super::{Delivered, for_each};
 use crate::failure::Failure;
 
 /// Begins the category of the rows of a skipped batch, which is the code of the sink's last error.
@@ -33,13 +33,13 @@ impl Expected {
 /// # Errors
 /// Returns an error if an unexpected dead letter is open, or the store cannot be read.
 pub(crate) fn check(config: &Config, rejected: u64, expected: &Expected) -> Result<(), Failure> {
-    let stored = list(config)?.unwrap_or_default();
+    let delivered = Delivered::new(config);
+    let mut count = 0;
     let mut open = 0;
-    for (letter, is_delivered) in stored.iter().zip(delivered_since(config, &stored)) {
-        if !is_delivered && !expected.includes(letter) {
-            open += 1;
-        }
-    }
+    for_each(config, &mut |letter| {
+        count += 1;
+        open += usize::from(!delivered.contains(&letter) && !expected.includes(&letter));
+    })?;
     if open > 0 {
         let rows = plural::counted(open, "row is a dead letter", "rows are dead letters");
         let message = Message::new(format!("the sink has caught up, but {rows}")).advise_with(
@@ -49,8 +49,7 @@ pub(crate) fn check(config: &Config, rejected: u64, expected: &Expected) -> Resu
         );
         return Err(Failure::incomplete("undelivered", message));
     }
-    if !stored.is_empty() {
-        let count = stored.len();
+    if count > 0 {
         let text = format!("dead letters: {rejected} in this run, and {count} stored");
         let message = Message::new(text).advise_with("see {}", [command("dlq list")]);
         tracing::warn!(message = message.logged(), sink_id = %config.sink_id);

@@ -12,7 +12,7 @@ use mz_sink_core::owner::Stamp;
 use mz_sink_core::session::SessionError;
 use mz_sink_message::Message;
 
-use super::store::{list, table_at};
+use super::store::{count_rows, for_each, table_at};
 use crate::failure::unreachable_store;
 use crate::last_failure::now_ms;
 use crate::state::record;
@@ -86,16 +86,18 @@ pub(crate) fn stamp(config: &Config) -> Result<Option<Stamp>, SessionError> {
 
 /// Returns whether any dead letters are stored under the plain sink id.
 fn has_letters(config: &Config) -> Result<bool, SessionError> {
-    if let Some(letters) = in_table(config, &config.sink_id, DeadLetterTable::read)? {
-        return Ok(!letters.entries.is_empty());
+    if let Some(count) = in_table(config, &config.sink_id, count_rows)? {
+        return Ok(count > 0);
     }
     let file = config
         .dead_letter
         .path
         .as_deref()
         .filter(|file| file.is_file());
-    let letters = list(config, file).map_err(|failure| unusable(failure.text()))?;
-    Ok(letters.is_some_and(|letters| !letters.is_empty()))
+    let mut has_letters = false;
+    let read = for_each(config, file, &mut |_| has_letters = true);
+    read.map_err(|failure| unusable(failure.text()))?;
+    Ok(has_letters)
 }
 
 /// Writes `stamp` as the store's owner. `found` is the stamp that the caller read earlier.

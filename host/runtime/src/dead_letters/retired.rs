@@ -5,17 +5,17 @@
 //! in both.
 
 use std::fs::{self, File};
-use std::io;
+use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
 use mz_sink_config::Config;
 use mz_sink_core::dead_letter::Entry;
 use mz_sink_driver::LetterFile;
+use mz_sink_files::{Durability, Mode, replace_with};
 
-use super::store::{file_failure, table, table_failure};
+use super::store::{count_rows, file_failure, table, table_failure};
 use crate::failure::Failure;
 use crate::last_failure::now_ms;
-use crate::state::record;
 
 /// Follows the sink id in the table key of a retired sink.
 const KEY_INFIX: &str = "@retired-";
@@ -54,9 +54,12 @@ pub fn is_retired_key(key: &str) -> bool {
 /// Returns an error if the store cannot be written. No dead letter is lost then.
 pub fn retire(located: &Config) -> Result<Option<Retired>, Failure> {
     if let Some(mut table) = table(located)? {
-        let count = table.read().ok().map(|letters| letters.entries.len());
+        let count = count_rows(&mut table).ok();
         if count == Some(0) {
-            table.retain(&[].into()).map_err(table_failure)?;
+            let cleared = table
+                .index()
+                .and_then(|index| table.retain(&index, |entry| !entry.displaced));
+            cleared.map_err(table_failure)?;
             return Ok(None);
         }
         let key = format!("{}{KEY_INFIX}{}", located.sink_id, now_ms());
@@ -79,16 +82,26 @@ fn retire_file(path: &Path, sink_id: &str) -> Result<Option<Retired>, Failure> {
     let retired = std::path::absolute(path).map_err(failed)?;
     let retired = retired.with_added_extension(format!("{}.retired", now_ms()));
     let is_own = |entry: &Entry| entry.sink_id == sink_id;
-    let entries = LetterFile::read(path).ok().map(|file| file.letters.entries);
-    let count =
-        (entries.as_ref()).map(|entries| entries.iter().filter(|entry| is_own(entry)).count());
-    let has_other_sinks = entries.is_some_and(|entries| !entries.iter().all(is_own));
+    let mut own = 0;
+    let mut has_other_sinks = false;
+    let read = LetterFile::read(path).and_then(|mut file| {
+        file.for_each(|entry| {
+            own += usize::from(is_own(&entry));
+            has_other_sinks |= !is_own(&entry);
+        })
+    });
+    let count = read.is_ok().then_some(own);
     match (count, has_other_sinks) {
         (Some(0), true) => return Ok(None),
         (Some(0), false) => return fs::remove_file(path).map(|()| None).map_err(failed),
         (_, true) => {
             let mut file = LetterFile::lock(path).map_err(file_failure)?;
-            record::replace(&retired, file.letters.text(is_own).as_bytes()).map_err(failed)?;
+            let copy = |out: &mut File| {
+                let mut out = io::BufWriter::new(out);
+                file.copy(is_own, &mut out)?;
+                out.flush()
+            };
+            replace_with(&retired, copy, Mode::Private, Durability::Synced).map_err(failed)?;
             let removed = file.keep_only(|entry| !is_own(entry));
             removed.map_err(file_failure)?;
         }

@@ -4,16 +4,26 @@ use std::path::Path;
 
 use mz_sink_checkpoints::{DeadLetterTable, DeadLetterTableError};
 use mz_sink_config::Config;
-use mz_sink_core::dead_letter::{Entry, Letters};
+use mz_sink_core::dead_letter::Entry;
+use mz_sink_core::dead_letter::index::Index;
 use mz_sink_driver::{LetterFile, LetterFileError};
 
 use crate::failure::Failure;
 use crate::load;
 
-/// Dead letters that were read from a file or a table. The methods do blocking I/O.
+/// An indexed file or table of dead letters. The methods do blocking I/O.
 pub trait LetterStore: Send {
-    /// Returns the dead letters as they were when the store was opened.
-    fn letters(&self) -> &Letters;
+    /// Calls `visit` with each dead letter that the store had when it was opened. Only their
+    /// [positions](Entry::position) show their order.
+    ///
+    /// # Errors
+    /// Returns an error if the store cannot be read.
+    fn for_each(&mut self, visit: &mut dyn FnMut(Entry)) -> Result<(), Failure>;
+
+    /// Whether the store ends with a line that was only partly written.
+    fn has_fragment(&self) -> bool {
+        false
+    }
 
     /// Atomically removes the entries for which `keeps` returns false.
     ///
@@ -23,8 +33,12 @@ pub trait LetterStore: Send {
 }
 
 impl LetterStore for LetterFile {
-    fn letters(&self) -> &Letters {
-        &self.letters
+    fn for_each(&mut self, visit: &mut dyn FnMut(Entry)) -> Result<(), Failure> {
+        self.for_each(visit).map_err(file_failure)
+    }
+
+    fn has_fragment(&self) -> bool {
+        self.fragment.is_some()
     }
 
     fn retain(&mut self, keeps: &dyn Fn(&Entry) -> bool) -> Result<(), Failure> {
@@ -34,45 +48,57 @@ impl LetterStore for LetterFile {
 
 pub(super) struct OpenTable {
     table: DeadLetterTable,
-    letters: Letters,
+    index: Index,
 }
 
 impl OpenTable {
     pub(super) fn read(mut table: DeadLetterTable) -> Result<Box<dyn LetterStore>, Failure> {
-        let letters = table.read().map_err(table_failure)?;
-        Ok(Box::new(Self { table, letters }))
+        let index = table.index().map_err(table_failure)?;
+        Ok(Box::new(Self { table, index }))
     }
 }
 
 impl LetterStore for OpenTable {
-    fn letters(&self) -> &Letters {
-        &self.letters
+    fn for_each(&mut self, visit: &mut dyn FnMut(Entry)) -> Result<(), Failure> {
+        (self.table.for_each(&self.index, visit)).map_err(table_failure)
     }
 
     fn retain(&mut self, keeps: &dyn Fn(&Entry) -> bool) -> Result<(), Failure> {
-        let kept = self.letters.lines().filter(|entry| keeps(entry));
-        let ids = kept.map(|entry| entry.id.as_str()).collect();
-        self.table.retain(&ids).map_err(table_failure)
+        self.table.retain(&self.index, keeps).map_err(table_failure)
     }
 }
 
-/// Reads the sink's dead letters from its table if one is configured, and otherwise from `file`.
-/// Returns `None` if there is neither.
-pub(crate) fn list(config: &Config, file: Option<&Path>) -> Result<Option<Vec<Entry>>, Failure> {
-    if let Some(mut table) = table(config)? {
-        let letters = table.read().map_err(table_failure)?;
-        return Ok(Some(letters.entries));
+/// Calls `visit` with each of the sink's dead letters in its table if one is configured, and otherwise
+/// in `file`. Returns false if there is neither.
+pub(crate) fn for_each(
+    config: &Config,
+    file: Option<&Path>,
+    visit: &mut dyn FnMut(Entry),
+) -> Result<bool, Failure> {
+    if let Some(table) = table(config)? {
+        return OpenTable::read(table)?.for_each(visit).map(|()| true);
     }
     let Some(path) = file else {
-        return Ok(None);
+        return Ok(false);
     };
-    if !path.exists() {
-        return Ok(Some(Vec::new()));
+    if path.exists() {
+        let visit_own = |entry: Entry| {
+            if entry.sink_id == config.sink_id {
+                visit(entry);
+            }
+        };
+        let read = LetterFile::read(path).and_then(|mut file| file.for_each(visit_own));
+        read.map_err(file_failure)?;
     }
-    let file = LetterFile::read(path).map_err(file_failure)?;
-    let entries = file.letters.entries.into_iter();
-    let own = entries.filter(|entry| entry.sink_id == config.sink_id);
-    Ok(Some(own.collect()))
+    Ok(true)
+}
+
+/// Counts the dead letters in `table`.
+pub(super) fn count_rows(table: &mut DeadLetterTable) -> Result<usize, DeadLetterTableError> {
+    let index = table.index()?;
+    let mut count = 0;
+    table.for_each(&index, |_| count += 1)?;
+    Ok(count)
 }
 
 /// Returns a handle to this sink's rows in the table `dead_letter.store`, if that is set. Does not

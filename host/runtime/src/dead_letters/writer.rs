@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use mz_sink_checkpoints::TableDeadLetters;
 use mz_sink_config::Config;
 use mz_sink_core::dead_letter::Refused;
+use mz_sink_core::delivery::DeliveryMode;
 use mz_sink_core::duplicates::ResolvedViolations;
 use mz_sink_core::types::Guarantee;
 use mz_sink_driver::{Amendment, DeadLetters, FileDeadLetters, LogDeadLetters};
@@ -25,6 +26,8 @@ pub(crate) struct WorkerDeadLetters {
     log: LogDeadLetters,
     /// `None` if a later change to a key cannot make up for a rejected one.
     pub(crate) open_keys: Option<Arc<OpenKeys>>,
+    /// See [`DeadLetters::needs_flush`].
+    needs_flush: bool,
     store: Mutex<(Option<Location>, Arc<dyn DeadLetters>)>,
 }
 
@@ -57,6 +60,7 @@ impl WorkerDeadLetters {
         Ok(Self {
             store: Mutex::new((None, Arc::new(NoStore(log.clone())))),
             open_keys: None,
+            needs_flush: false,
             state,
             limit,
             log,
@@ -72,6 +76,14 @@ impl WorkerDeadLetters {
         )));
     }
 
+    /// Lets the rows that a write rejects become durable together, if the sink can commit only through
+    /// the PostgreSQL capability, which flushes them first.
+    pub(crate) fn defer_flushes(&mut self, config: &Config, mode: DeliveryMode) {
+        self.needs_flush = mode == DeliveryMode::Transactional
+            && config.grants.http.is_empty()
+            && config.capability_names().next().is_none();
+    }
+
     /// Opens the dead-letter store, or returns the one that is already open. The worker must have
     /// claimed the sink.
     pub(crate) fn open(&self) -> io::Result<Arc<dyn DeadLetters>> {
@@ -79,6 +91,7 @@ impl WorkerDeadLetters {
         let (open, store) = &mut *self.store.lock().unwrap_or_else(PoisonError::into_inner);
         let location = (self.state.dead_letter_file(), self.state.dead_letter_key());
         if open.as_ref() != Some(&location) {
+            store.flush()?;
             let log = self.log.clone();
             if let Some(table) = table(&self.state.config()).map_err(io::Error::other)? {
                 *store = Arc::new(TableDeadLetters::new(table, self.limit, log));
@@ -115,7 +128,24 @@ impl DeadLetters for WorkerDeadLetters {
         if let Some(open_keys) = &self.open_keys {
             open_keys.rejected(&self.log.sink_id, refused);
         }
-        self.open()?.keep(refused)
+        let store = self.open()?;
+        if self.needs_flush {
+            store.keep_until_flush(refused)
+        } else {
+            store.keep(refused)
+        }
+    }
+
+    fn flush(&self) -> io::Result<()> {
+        if !self.needs_flush {
+            return Ok(());
+        }
+        let store = (self.store.lock().unwrap_or_else(PoisonError::into_inner).1).clone();
+        store.flush()
+    }
+
+    fn needs_flush(&self) -> bool {
+        self.needs_flush
     }
 
     fn summarize(&self) {

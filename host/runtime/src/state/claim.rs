@@ -469,12 +469,10 @@ impl SinkState for State {
         options.may_be_shared =
             self.config.ledger.store.is_some() && !self.selected().facts.sink.is_served;
         let state = self.clone();
-        options.dead_letters = Box::new(move || {
+        options.dead_letters = Box::new(move |visit| {
             let config = state.config();
-            let letters = store::list(&config, config.dead_letter.path.as_deref());
-            Ok(letters
-                .map_err(|error| error.to_string())?
-                .unwrap_or_default())
+            let read = store::for_each(&config, config.dead_letter.path.as_deref(), visit);
+            read.map(drop).map_err(|error| error.to_string())
         });
         Some(options)
     }

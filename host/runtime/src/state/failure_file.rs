@@ -78,15 +78,23 @@ pub(crate) fn all_runs() -> Vec<PathBuf> {
 /// Like [`write`], but the file is locked from the moment it appears until the returned handle is
 /// dropped.
 pub(crate) fn write_locked(path: &Path, bytes: &[u8]) -> io::Result<File> {
-    let mut file = record::temporary_in(path.parent().unwrap_or(path))?;
-    file.as_file().lock()?;
-    file.write_all(bytes)?;
-    Ok(file.persist(path)?)
+    write_with(path, |file| {
+        file.lock()?;
+        file.write_all(bytes)
+    })
 }
 
 /// Replaces the file atomically, with mode 0600. Skips `fsync`, because the sink is blocked during
 /// the write.
 pub(crate) fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    write_with(path, |file| file.write_all(bytes)).map(drop)
+}
+
+/// Like [`write`], with content that `fill` writes.
+pub(crate) fn write_with(
+    path: &Path,
+    fill: impl FnOnce(&mut File) -> io::Result<()>,
+) -> io::Result<File> {
     record::create_folder(path.parent().unwrap_or(path))?;
-    mz_sink_files::replace(path, bytes, Mode::Private, Durability::Unsynced)
+    mz_sink_files::replace_with(path, fill, Mode::Private, Durability::Unsynced)
 }

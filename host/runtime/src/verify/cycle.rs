@@ -8,11 +8,10 @@ use mz_sink_compare::verification::{
     MAX_REPAIRS, RepairEffect, RepairPlan, Unrepaired, Verdict, Verification,
 };
 use mz_sink_config::Config;
-use mz_sink_core::dead_letter::Entry;
 use mz_sink_driver::budget::BudgetShare;
 use mz_sink_driver::{Progress, Verified, VerifyLimits, VerifyProgress};
 use mz_sink_replay::read::ReplayOptions;
-use mz_sink_replay::{Replayed, Stays};
+use mz_sink_replay::{Replayed, Stays, WrongKeys};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -23,10 +22,10 @@ use super::repair::{
 };
 use super::settle::{is_right, lasting_differences, settle_time};
 use super::{Suspicions, TOO_LARGE, VerifyRequest, compare_views};
+use crate::Failure;
 use crate::deployment::{Accounting, Deployment, LoadedComponent};
 use crate::last_failure::now_ms;
 use crate::state::State;
-use crate::{Failure, dead_letters};
 
 /// The minimum history margin for a repair. With less, a worker that pauses for the repair may be
 /// unable to resume.
@@ -129,11 +128,11 @@ impl Cycle {
         result: &mut Verification,
     ) -> Result<bool, Failure> {
         let deployment = self.deployment()?;
-        let wrong = rows_to_repair(&self.config.sink_id, found).unwrap_or_default();
-        let (mut first, mut deletes) = split_deletes(&deployment, wrong);
+        let wrong = rows_to_repair(&self.config.sink_id, found);
+        let (mut first, mut deletes) = split_deletes(&deployment, wrong.into_iter().flatten());
         // Only an operator may delete rows that can belong to another writer.
         let withheld = if has_other_rows(&deployment, found) {
-            deletes.clear();
+            deletes = WrongKeys::default();
             Some(Unrepaired::OtherRows)
         } else {
             withhold_unsafe_deletes(&deployment, &mut deletes).await?
@@ -313,7 +312,7 @@ impl Cycle {
     /// the sink, or `None` if the round is outdated.
     async fn write(
         &self,
-        wrong: Vec<Entry>,
+        wrong: WrongKeys,
         owner_epoch: &(dyn Fn() -> Option<u64> + Sync),
         result: &mut Verification,
     ) -> Result<Option<bool>, Failure> {
@@ -331,11 +330,17 @@ impl Cycle {
             None => return replayed.map(|_| None),
         };
         let replayed = replayed?;
-        let entries = dead_letters::replayed_entries(&replayed);
-        let (waiting, tried): (Vec<_>, Vec<_>) =
-            entries.partition(|(view, entry)| view.stays(entry) == Some(Stays::JustChanged));
+        let mut must_wait = false;
+        let mut tried = Vec::new();
+        for (entry, stays) in replayed.iter().flat_map(Replayed::outcomes) {
+            if stays == Some(Stays::JustChanged) {
+                must_wait = true;
+            } else {
+                tried.push(digest(&entry));
+            }
+        }
         let earlier = std::mem::take(&mut result.repaired_keys);
-        result.remember(tried.iter().map(|(_, entry)| digest(entry)).chain(earlier));
+        result.remember(tried.into_iter().chain(earlier));
         result.repaired += replayed.iter().map(Replayed::rows_written).sum::<usize>() as u64;
         // Store the result before checking the repair. If the worker stops here, its successor sees
         // a result from another epoch and compares again.
@@ -344,7 +349,7 @@ impl Cycle {
             epoch,
             ..result.clone()
         });
-        Ok(Some(!waiting.is_empty()))
+        Ok(Some(must_wait))
     }
 
     /// Creates a separate deployment for this verification round. The worker's deployment cannot be
@@ -363,7 +368,6 @@ impl Cycle {
         let mut limits = VerifyLimits::default();
         limits.max_view_bytes = max_view_bytes;
         limits.budget = Some(self.budget.clone());
-        limits.omits_values = true;
         limits.ignores_application = true;
         limits.is_worker_stopped = self.is_stopped;
         let deployment = self.deployment()?;
@@ -374,8 +378,8 @@ impl Cycle {
     fn plan(
         &self,
         found: &[Verified],
-        first: &[Entry],
-        deferred: &[Entry],
+        first: &WrongKeys,
+        deferred: &WrongKeys,
         withheld_deletes: Option<Unrepaired>,
     ) -> RepairPlan {
         let deletes = match withheld_deletes {
@@ -398,7 +402,9 @@ impl Cycle {
             has_short_history: !self.is_stopped
                 && margin_ms.is_some_and(|margin| margin < MIN_MARGIN_MS),
             withheld_deletes,
-            keys: first.iter().chain(deferred).map(digest).collect(),
+            keys: (first.iter().chain(deferred.iter()))
+                .map(|entry| digest(&entry))
+                .collect(),
         }
     }
 

@@ -159,8 +159,8 @@ fn has_repaired_key(last: &Verification, sink_id: &str, views: &[Verified]) -> b
 
 /// Returns the digests of the keys that differ.
 pub(super) fn differing_keys(sink_id: &str, found: &[Verified]) -> HashSet<u64> {
-    let wrong = rows_to_repair(sink_id, found).unwrap_or_default();
-    wrong.iter().map(digest).collect()
+    let wrong = rows_to_repair(sink_id, found).into_iter().flatten();
+    wrong.map(|entry| digest(&entry)).collect()
 }
 
 pub(super) fn digest(entry: &Entry) -> u64 {

@@ -1,6 +1,6 @@
 //! Rewrites the rows that a comparison has found to differ.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use mz_sink_compare::Fault;
@@ -13,28 +13,29 @@ use mz_sink_driver::{
 };
 use mz_sink_message::{Message, short_command};
 use mz_sink_replay::read::ReplayOptions;
-use mz_sink_replay::{Replayed, Stays, wrong_row};
+use mz_sink_replay::{Replayed, Stays, WrongKeys, wrong_row};
 
 use super::{VerifyRequest, compare_settled, failure, keeps_duplicated_keys, record};
 use crate::dead_letters::WorkerDeadLetters;
+use crate::worker::spill_files;
 use crate::{Deployment, Failure, dead_letters};
 
-/// Converts the differences to dead-letter entries, which [`repair`] replays.
+/// Returns the keys that differ, which [`repair`] replays.
 ///
 /// # Errors
 /// Returns an error if a view has no key.
 pub(super) fn rows_to_repair<'a>(
-    sink_id: &str,
+    sink_id: &'a str,
     verified: impl IntoIterator<Item = &'a Verified>,
-) -> Result<Vec<Entry>, Failure> {
+) -> Result<impl Iterator<Item = Entry>, Failure> {
     let verified = Vec::from_iter(verified);
     if verified.iter().any(|view| !view.form.has_key()) {
         let problem = "rows without a key cannot be repaired individually";
         return Err(Failure::failed("different", problem)
             .advise_with("use {} to rewrite all rows", [short_command("resnapshot")]));
     }
-    let of_view = |view: &Verified| {
-        let wrong = view.differences.iter().filter_map(|difference| {
+    let of_view = move |view: &'a Verified| {
+        view.differences.iter().filter_map(move |difference| {
             let key = view.form.key(&difference.key).into_iter();
             let key = key.map(|(name, text)| (name.to_owned(), text.map(str::to_owned)));
             let mut entry = wrong_row(sink_id, &view.view, key.collect())?;
@@ -44,10 +45,9 @@ pub(super) fn rows_to_repair<'a>(
                 entry.change.op = "put".into();
             }
             Some(entry)
-        });
-        wrong.collect::<Vec<_>>()
+        })
     };
-    Ok(verified.into_iter().flat_map(of_view).collect())
+    Ok(verified.into_iter().flat_map(of_view))
 }
 
 /// The outcome of [`repair`].
@@ -69,13 +69,15 @@ pub struct Repaired {
 /// safely delete the extra rows.
 pub async fn repair(
     deployment: &Deployment,
-    found: &[Verified],
+    found: Vec<Verified>,
     is_sampled: bool,
     dry_run: bool,
 ) -> Result<Repaired, Failure> {
     let has_more = found.iter().any(is_truncated);
     let views = found.iter().filter(|view| !has_more || is_truncated(view));
     let wrong = rows_to_repair(&deployment.config.sink_id, views)?;
+    let (first, mut deletes) = split_deletes(deployment, wrong);
+    drop(found);
     let options = ReplayOptions {
         is_rehearsal: dry_run,
         is_partial_repair: is_sampled || has_more,
@@ -85,7 +87,6 @@ pub async fn repair(
         written: 0,
         left: BTreeMap::new(),
     };
-    let (first, mut deletes) = split_deletes(deployment, wrong);
     let mut withheld = withhold_unsafe_deletes(deployment, &mut deletes).await?;
     let mut accepted = Vec::new();
     if !first.is_empty() {
@@ -103,11 +104,10 @@ pub async fn repair(
             )
             .await?;
             // A put may have taken over an extra record, which its former key would still delete.
-            let still_wrong = rows_to_repair(&deployment.config.sink_id, &later)?;
-            let still_wrong = BTreeSet::from_iter(still_wrong.into_iter().map(|entry| entry.key));
-            deletes.retain(|entry| still_wrong.contains(&entry.key));
+            let still_wrong = record::differing_keys(&deployment.config.sink_id, &later);
+            deletes.retain(|entry| still_wrong.contains(&record::digest(entry)));
             if !has_no_missing_rows(&later) {
-                deletes.clear();
+                deletes = WrongKeys::default();
                 let must_wait = repaired.left.contains_key(&Stays::JustChanged.to_string());
                 withheld = Some(if must_wait {
                     Unrepaired::AwaitsCommit
@@ -143,13 +143,13 @@ impl Repaired {
     async fn write(
         &mut self,
         deployment: &Deployment,
-        wrong: Vec<Entry>,
+        wrong: WrongKeys,
         options: ReplayOptions,
     ) -> Result<Vec<u64>, Failure> {
-        let keys = wrong.iter().map(record::digest).collect();
+        let keys = wrong.iter().map(|entry| record::digest(&entry)).collect();
         let replayed = write_rows(deployment, wrong, options, None).await?;
-        for (view, entry) in dead_letters::replayed_entries(&replayed) {
-            if let Some(reason) = view.stays(entry) {
+        for (_, stays) in replayed.iter().flat_map(Replayed::outcomes) {
+            if let Some(reason) = stays {
                 *self.left.entry(reason.to_string()).or_insert(0) += 1;
             }
         }
@@ -163,12 +163,10 @@ impl Repaired {
 /// and a missing row can be the same record.
 pub(super) fn split_deletes(
     deployment: &Deployment,
-    wrong: Vec<Entry>,
-) -> (Vec<Entry>, Vec<Entry>) {
+    wrong: impl Iterator<Item = Entry>,
+) -> (WrongKeys, WrongKeys) {
     let is_deferred = deployment.mode().is_leased();
-    wrong
-        .into_iter()
-        .partition(|entry| !is_deferred || entry.change.op == "put")
+    wrong.partition(|entry| !is_deferred || entry.change.op == "put")
 }
 
 pub(super) fn has_no_missing_rows(views: &[Verified]) -> bool {
@@ -179,12 +177,12 @@ pub(super) fn has_no_missing_rows(views: &[Verified]) -> bool {
 /// reason if it removed any.
 pub(super) async fn withhold_unsafe_deletes(
     deployment: &Deployment,
-    deletes: &mut Vec<Entry>,
+    deletes: &mut WrongKeys,
 ) -> Result<Option<Unrepaired>, Failure> {
     // In a shared target, a row counts as extra only if it duplicates one of the view's rows, so
     // deleting its key could remove the correct row too.
     if !deletes.is_empty() && deployment.shares_target() {
-        deletes.clear();
+        *deletes = WrongKeys::default();
         return Ok(Some(Unrepaired::Duplicates));
     }
     let session = deployment.session();
@@ -202,7 +200,7 @@ pub(super) async fn withhold_unsafe_deletes(
 
 pub(super) async fn write_rows(
     deployment: &Deployment,
-    wrong: Vec<Entry>,
+    wrong: WrongKeys,
     options: ReplayOptions,
     worker: Option<(PauseWorker<'_>, BudgetShare)>,
 ) -> Result<Vec<Replayed>, Failure> {
@@ -223,8 +221,9 @@ pub(super) async fn write_rows(
         budget,
         dead_letters: letters,
         pause,
+        spill: Some(Arc::new(spill_files(&deployment.config)?)),
         delivered: None,
         prefetch_sources: session.views.iter().map(|_| deployment.source()).collect(),
     };
-    dead_letters::rewrite(deployment, wrong, options, hooks).await
+    dead_letters::rewrite(deployment, wrong.into(), options, hooks).await
 }

@@ -80,7 +80,7 @@ fn confirmed(mut later: Vec<Verified>, earlier: &[Verified], max_listed: usize) 
         view.differences.retain(|now| {
             by_key
                 .get(&now.key)
-                .is_some_and(|then| then.view == now.view || then.target == now.target)
+                .is_some_and(|then| then.shares_values(now))
         });
         let faults = view.differences.iter().map(|difference| difference.fault);
         let count = |fault| faults.clone().filter(|other| *other == fault).count() as u64;

@@ -86,7 +86,7 @@ impl Executor {
     pub async fn execute(&mut self, command: Command) -> Result<Value, Failure> {
         let message = |summary: String| json!({ "message": summary });
         Ok(match command {
-            Command::ListDeadLetters => json!(self.dead_letters().await?),
+            Command::ListDeadLetters => json!(self.dead_letters(&Default::default()).await?),
             Command::ShowDeadLetter(id) => self.dead_letter(id).await?,
             Command::Replay { ids, dry_run } => json!(self.replay(ids, dry_run).await?),
             Command::Discard(ids) => message(self.discard(ids).await?),

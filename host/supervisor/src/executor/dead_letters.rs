@@ -6,7 +6,7 @@ use mz_sink_admin::recovery::{DeadLetterSummary, ReplayReport};
 use mz_sink_core::dead_letter::{Entry, Selection};
 use mz_sink_driver::LetterFile;
 use mz_sink_runtime::Failure;
-use mz_sink_runtime::dead_letters::{self, LetterStore, counted, file_failure};
+use mz_sink_runtime::dead_letters::{self, Delivered, LetterStore, counted, file_failure};
 use serde_json::Value;
 
 use super::{Executor, Subject};
@@ -21,44 +21,61 @@ enum Access {
     Update,
 }
 
-/// The dead-letter store and the entries selected from it. The store is `None` if the sink has not
-/// created its dead-letter file yet.
-type Selected = (Option<Box<dyn LetterStore>>, Vec<Entry>);
+/// The dead-letter store, or `None` if the sink has not created its dead-letter file yet.
+type Store = Option<Box<dyn LetterStore>>;
+
+/// What was taken from the selected dead letters of a store, the oldest first.
+struct Selected<T> {
+    letters: Vec<T>,
+    /// The number of dead letters of other sinks.
+    others: usize,
+}
+
+fn with_ids(ids: Vec<String>) -> Selection {
+    Selection {
+        ids,
+        ..Selection::default()
+    }
+}
 
 impl Executor {
-    /// Lists the dead letters, without row values other than their keys.
+    /// Lists the selected dead letters, without row values other than their keys.
     ///
     /// # Errors
-    /// Returns an error if the store cannot be read.
-    pub async fn dead_letters(&mut self) -> Result<Vec<DeadLetterSummary>, Failure> {
-        let (store, entries) = self.select(Vec::new(), Access::List).await?;
-        if let Some(letters) = store.as_ref().map(|store| store.letters()) {
-            self.notes.extend(letters.fragment.is_some().then(|| {
+    /// Returns an error if the store cannot be read, or an id does not select one dead letter.
+    pub async fn dead_letters(
+        &mut self,
+        selection: &Selection,
+    ) -> Result<Vec<DeadLetterSummary>, Failure> {
+        let mut store = self.open(Access::List).await?;
+        if store.as_ref().is_some_and(|store| store.has_fragment()) {
+            self.notes.push(
                 "ignoring the last line, which was only partly written; its row will be delivered \
                  again"
-                    .into()
-            }));
-            let others = letters.entries.len() - entries.len();
-            if let Subject::Sink(sink) = &self.subject
-                && others > 0
-                && self.other_sink_id.is_none()
-                && let Some(path) = &sink.config.dead_letter.path
-            {
-                self.notes.push(format!(
-                    "ignoring {} of other sinks; `mz-wasm-sink dlq list --file {}` shows all",
-                    counted(others),
-                    mz_sink_message::shell_word(&path.to_string_lossy())
-                ));
-            }
+                    .into(),
+            );
         }
-        let mut summaries = Vec::from_iter(entries.iter().map(DeadLetterSummary::from));
-        if let Subject::Sink(sink) = &self.subject {
-            let flags = mz_sink_runtime::dead_letters::delivered_since(&sink.config, &entries);
-            for (summary, is_delivered) in summaries.iter_mut().zip(flags) {
-                summary.is_superseded = is_delivered;
-            }
+        let config = match &self.subject {
+            Subject::Sink(sink) => Some(&sink.config),
+            Subject::DeadLetterFile(_) => None,
+        };
+        let delivered = config.map(Delivered::new);
+        let summarize = |entry: Entry| DeadLetterSummary {
+            is_superseded: (delivered.as_ref()).is_some_and(|delivered| delivered.contains(&entry)),
+            ..DeadLetterSummary::from(&entry)
+        };
+        let Selected { letters, others } = self.select(&mut store, selection, summarize)?;
+        if others > 0
+            && self.other_sink_id.is_none()
+            && let Some(path) = config.and_then(|config| config.dead_letter.path.as_ref())
+        {
+            self.notes.push(format!(
+                "ignoring {} of other sinks; `mz-wasm-sink dlq list --file {}` shows all",
+                counted(others),
+                mz_sink_message::shell_word(&path.to_string_lossy())
+            ));
         }
-        Ok(summaries)
+        Ok(letters)
     }
 
     /// Returns the dead letter with this id as it is stored. The result is JSON because the row's
@@ -67,8 +84,9 @@ impl Executor {
     /// # Errors
     /// Returns an error if the store cannot be read, or `id` does not select one dead letter.
     pub async fn dead_letter(&mut self, id: String) -> Result<Value, Failure> {
-        let (_, found) = self.select(vec![id], Access::Read).await?;
-        let line = found.first().map(|entry| entry.line.as_str());
+        let mut store = self.open(Access::Read).await?;
+        let found = self.select(&mut store, &with_ids(vec![id]), |entry| entry.line)?;
+        let line = found.letters.first().map(String::as_str);
         serde_json::from_str(line.unwrap_or_default())
             .map_err(|error| Failure::failed("dead-letter", error.to_string()))
     }
@@ -87,8 +105,12 @@ impl Executor {
         } else {
             Access::Update
         };
-        let (text, is_complete) = match self.select(ids, access).await? {
-            (Some(mut store), entries) if !entries.is_empty() => {
+        let mut store = self.open(access).await?;
+        let entries = self
+            .select(&mut store, &with_ids(ids), |entry| entry)?
+            .letters;
+        let (text, is_complete) = match store {
+            Some(mut store) if !entries.is_empty() => {
                 let deployment = self.deployment().await?;
                 dead_letters::replay_into(&mut *store, &deployment, entries, dry_run).await?
             }
@@ -107,9 +129,13 @@ impl Executor {
     /// # Errors
     /// Returns an error if an id is unknown, or the store cannot be written.
     pub async fn discard(&mut self, ids: Vec<String>) -> Result<String, Failure> {
-        match self.select(ids, Access::Update).await? {
-            (Some(mut store), entries) if !entries.is_empty() => {
-                dead_letters::remove(&mut *store, &entries)
+        let mut store = self.open(Access::Update).await?;
+        let ids = self
+            .select(&mut store, &with_ids(ids), |entry| entry.id)?
+            .letters;
+        match store {
+            Some(mut store) if !ids.is_empty() => {
+                dead_letters::remove(&mut *store, &BTreeSet::from_iter(ids))
             }
             _ => Ok(NO_DEAD_LETTERS.into()),
         }
@@ -137,20 +163,36 @@ impl Executor {
         Ok(())
     }
 
-    /// Opens the store and selects dead letters by id or id prefix. An empty list selects all.
-    async fn select(&mut self, ids: Vec<String>, access: Access) -> Result<Selected, Failure> {
-        let store = self.open(access).await?;
-        let stored = store.iter().flat_map(|store| &store.letters().entries);
+    /// Applies `take` to each of the sink's dead letters in `selection`.
+    fn select<T>(
+        &self,
+        store: &mut Store,
+        selection: &Selection,
+        take: impl Fn(Entry) -> T,
+    ) -> Result<Selected<T>, Failure> {
         let sink_id = self.other_sink_id.as_ref().or(match &self.subject {
             Subject::Sink(sink) => Some(&sink.config.sink_id),
             Subject::DeadLetterFile(_) => None,
         });
-        let is_own = |entry: &&Entry| sink_id.is_none_or(|id| *id == entry.sink_id);
-        let entries = with_ids(stored.filter(is_own).cloned().collect(), ids)?;
-        Ok((store, entries))
+        let mut matcher = selection.matcher();
+        let mut letters = Vec::new();
+        let mut others = 0;
+        if let Some(store) = store {
+            store.for_each(&mut |entry| {
+                if sink_id.is_some_and(|id| *id != entry.sink_id) {
+                    others += 1;
+                } else if matcher.selects(&entry) {
+                    letters.push((entry.position, take(entry)));
+                }
+            })?;
+        }
+        (matcher.finish()).map_err(|error| Failure::usage("arguments", error.message()))?;
+        letters.sort_unstable_by_key(|(position, _)| *position);
+        let letters = letters.into_iter().map(|(_, letter)| letter).collect();
+        Ok(Selected { letters, others })
     }
 
-    async fn open(&mut self, access: Access) -> Result<Option<Box<dyn LetterStore>>, Failure> {
+    async fn open(&mut self, access: Access) -> Result<Store, Failure> {
         let sink = match &mut self.subject {
             Subject::Sink(sink) => sink,
             Subject::DeadLetterFile(path) => {
@@ -189,27 +231,4 @@ impl Executor {
             Access::Update => dead_letters::lock(&config).map(Some),
         }
     }
-}
-
-fn with_ids(mut entries: Vec<Entry>, ids: Vec<String>) -> Result<Vec<Entry>, Failure> {
-    if ids.is_empty() {
-        return Ok(entries);
-    }
-    // The CLI resolves a filter to a list of full ids, which can be long. Look those up in a set,
-    // because matching a prefix scans all entries.
-    let stored: BTreeSet<_> = entries.iter().map(|entry| entry.id.as_str()).collect();
-    let (whole, prefixes): (Vec<_>, Vec<_>) =
-        ids.into_iter().partition(|id| stored.contains(id.as_str()));
-    let mut selected = BTreeSet::from_iter(whole);
-    if !prefixes.is_empty() {
-        let selection = Selection {
-            ids: prefixes,
-            ..Selection::default()
-        };
-        let found = selection.of(&entries);
-        let found = found.map_err(|error| Failure::usage("arguments", error.message()))?;
-        selected.extend(found.into_iter().map(|entry| entry.id.clone()));
-    }
-    entries.retain(|entry| selected.contains(&entry.id));
-    Ok(entries)
 }

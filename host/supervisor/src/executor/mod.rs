@@ -201,6 +201,7 @@ impl Executor {
             sample: options.sample / 100.0,
             memory_bytes: options.memory as usize,
             max_differences,
+            max_values: options.show,
         };
         self.progress.of_views.store(0, Relaxed);
         self.progress.of_targets.store(0, Relaxed);
@@ -224,7 +225,7 @@ impl Executor {
         };
         let deployment = self.deployment().await?;
         let Repaired { written, left } =
-            verify::repair(&deployment, &verified, is_sampled, options.dry_run).await?;
+            verify::repair(&deployment, verified, is_sampled, options.dry_run).await?;
         Ok(RepairReport { written, left })
     }
 }

@@ -162,9 +162,11 @@ impl Deployment {
         let (process, sink, config, spec) = self.start(stop);
         let mut ledger = LedgerOptions::new(self.ledger.clone());
         let store = process.clone();
-        ledger.dead_letters = Box::new(move || {
+        ledger.dead_letters = Box::new(move |visit| {
             let letters = Letters::parse(&store.lock().0.letters);
-            Ok(letters.map_err(|error| error.to_string())?.entries)
+            let letters = letters.map_err(|error| error.to_string())?;
+            letters.entries.into_iter().for_each(visit);
+            Ok(())
         });
         let services = Services {
             ledger: Some(ledger),

@@ -345,9 +345,8 @@ impl DeadLetters for Process {
 type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 impl OpenLetters for Process {
-    fn retain_open(&self, letters: &mut Vec<Entry>) {
-        let deliveries = &self.lock().0.deliveries;
-        letters.retain(|letter| deliveries.is_open(letter));
+    fn filter(&self) -> Box<dyn Fn(&Entry) -> bool + '_> {
+        Box::new(|letter| self.lock().0.deliveries.is_open(letter))
     }
 
     fn begin(self: Arc<Self>, _: &[View], info: &BatchInfo) -> Task {

@@ -8,7 +8,7 @@ use mz_sink_runtime::Failure;
 use mz_sink_runtime::dead_letters::counted;
 use serde_json::{Value, json};
 
-use super::{FileArgument, Filters, NONE, SinkArguments, select};
+use super::{FileArgument, Filters, NONE, SinkArguments};
 use crate::commands::component;
 use crate::commands::runtime::block_on;
 use crate::commands::target::Intent;
@@ -59,7 +59,7 @@ pub fn list(mut arguments: ListArguments) -> Result<(), Failure> {
     let filters = &mut arguments.filters;
     let intent = Intent::query("dlq list");
     let mut target = arguments.sink.target(named, file, filters, intent)?;
-    let chosen = block_on(select(&mut target, &filters.selection(&[])))?;
+    let chosen = block_on(target.dead_letters(&filters.selection(&[])))?;
     print(&chosen, &arguments)
 }
 
@@ -122,7 +122,10 @@ pub fn show(mut arguments: ShowArguments) -> Result<(), Failure> {
     let mut target = arguments.sink.target(named, file, filters, intent)?;
     target.require_recovery()?;
     block_on(async {
-        for letter in select(&mut target, &filters.selection(&[arguments.id])).await? {
+        for letter in target
+            .dead_letters(&filters.selection(&[arguments.id]))
+            .await?
+        {
             let value = target.dead_letter(letter.id).await?;
             output::print(&output::json(&format!("{value:#}\n")))?;
         }

@@ -4,7 +4,6 @@ mod discard;
 mod list;
 mod replay;
 
-use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
@@ -220,7 +219,7 @@ impl Chosen {
         is_unprompted: bool,
     ) -> Result<(Vec<DeadLetterSummary>, Vec<Vec<String>>), Failure> {
         target.require_recovery()?;
-        let chosen = select(target, &self.selection()?).await?;
+        let chosen = target.dead_letters(&self.selection()?).await?;
         if self.all && self.filters.sink_id.is_none() && is_unprompted {
             return Ok((chosen, vec![Vec::new()]));
         }
@@ -241,19 +240,4 @@ impl Chosen {
         }
         Ok(filters.selection(&self.ids))
     }
-}
-
-/// Lists the selected dead letters.
-async fn select(
-    target: &mut Target,
-    selection: &Selection,
-) -> Result<Vec<DeadLetterSummary>, Failure> {
-    let mut letters = target.dead_letters().await?;
-    let entries: Vec<_> = letters.iter().map(DeadLetterSummary::to_entry).collect();
-    let chosen = selection.of(&entries);
-    let chosen =
-        chosen.map_err(|error| target.advise(Failure::usage("arguments", error.message())))?;
-    let ids: BTreeSet<_> = chosen.iter().map(|entry| &entry.id).collect();
-    letters.retain(|letter| ids.contains(&letter.id));
-    Ok(letters)
 }

@@ -94,7 +94,7 @@ async fn replay(
     }
     // Catching up can settle dead letters, and no ids would select all.
     if !ids.is_empty() {
-        let stored = target.dead_letters().await?;
+        let stored = target.dead_letters(&Default::default()).await?;
         let stored: BTreeSet<_> = stored.into_iter().map(|letter| letter.id).collect();
         ids.retain(|id| stored.contains(id));
         if ids.is_empty() {

@@ -113,7 +113,7 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
         };
         let has_file = (config.dead_letter.path.as_ref()).is_some_and(|path| path.exists());
         let has_rows = config.dead_letter.store.is_some()
-            && dead_letters::list(config)?.is_some_and(|letters| !letters.is_empty());
+            && dead_letters::summarize(config)?.is_some_and(|letters| letters.stored > 0);
         let is_shared = (has_file || has_rows) && state.shares_dead_letters();
         if (has_file || has_rows) && !is_shared {
             found.push(format!(
@@ -177,7 +177,7 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
 
 /// Says which dead letters stay in their store, because another address may use it too.
 fn print_shared_letters(config: &Config) -> Result<(), Failure> {
-    let count = dead_letters::list(config)?.map_or(0, |letters| letters.len());
+    let count = dead_letters::summarize(config)?.map_or(0, |letters| letters.stored);
     if count == 0 {
         return Ok(());
     }

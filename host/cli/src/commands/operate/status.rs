@@ -8,7 +8,7 @@ mod process;
 use std::time::Duration;
 
 use mz_sink_admin::LastVerification;
-use mz_sink_admin::StatusResponse;
+use mz_sink_admin::Status;
 use mz_sink_health::verdict::Process;
 use mz_sink_message::Audience;
 use mz_sink_runtime::last_run::LastRun;
@@ -265,12 +265,12 @@ async fn print_local_facts(
 /// The JSON fields and the table if `error` has kept the checkpoint from being read.
 fn local_details<'a>(
     sink_id: &'a str,
-    worker: Option<&'a StatusResponse>,
+    worker: Option<&'a Status>,
     error: &Failure,
 ) -> (StatusJson<'a>, String) {
     let fields = StatusJson {
         sink_id,
-        worker: worker.map(|report| &report.status),
+        worker: worker.map(Status::counters),
         error: Some(ReadError {
             code: error.code().into(),
             text: error.text().into(),
@@ -311,8 +311,8 @@ fn on_server(sink: &remote::ServedSink, arguments: &Arguments) -> Result<(), Fai
         return last_failure::print(sink.last_failure()?, arguments.json, &audience);
     }
     loop {
-        let report = sink.report()?;
-        let worker = &report.status;
+        let report = sink.status()?;
+        let worker = report;
         let stale = &json!(report.stale);
         let verified = report.last_verification_for(&audience);
         // A sink whose files are refused has a status, but its dead letters cannot be located.
@@ -328,7 +328,7 @@ fn on_server(sink: &remote::ServedSink, arguments: &Arguments) -> Result<(), Fai
             is_view_missing: Some(report.parts.evidence.facts.lacks_view),
             stale: stale.clone(),
             last_verification: verified.clone(),
-            worker: Some(worker),
+            worker: Some(worker.counters()),
             ..StatusJson::default()
         };
         let mut rows = Vec::from_iter(worker.lag_ms.map(|ms| ("behind by", span(ms))));
@@ -374,8 +374,8 @@ fn verified_row(last: &LastVerification) -> (&'static str, String) {
     ("verified", format!("{time}: {}", one_line(&last.text)))
 }
 
-fn worker_rows(report: &StatusResponse, audience: &Audience) -> Vec<(&'static str, String)> {
-    let worker = &report.status;
+fn worker_rows(report: &Status, audience: &Audience) -> Vec<(&'static str, String)> {
+    let worker = report;
     let mut text = format!("in the process {}", report.process);
     text.extend(report.standby_note().map(|note| format!(", which {note}")));
     text.extend(

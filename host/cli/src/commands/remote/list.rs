@@ -1,8 +1,8 @@
 //! `mz-wasm-sink sinks`.
 
 use comfy_table::CellAlignment;
+use mz_sink_admin::Status;
 use mz_sink_admin::health::Health;
-use mz_sink_admin::{Status, StatusResponse};
 use mz_sink_message::Audience;
 use mz_sink_runtime::Failure;
 
@@ -31,7 +31,7 @@ pub struct Arguments {
 pub fn run(arguments: &Arguments) -> Result<(), Failure> {
     let (sinks, unresponsive) = block_on(arguments.place.sinks())?;
     let rows = sinks.into_iter().map(|(_, report)| {
-        let audience = arguments.place.selector(&name(&report.status)).audience();
+        let audience = arguments.place.selector(&name(&report)).audience();
         let evidence = &report.parts.evidence;
         let health = evidence.health(&evidence.verdict(), &audience);
         let notes = notes(&report, &health, &audience);
@@ -40,7 +40,7 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
     let rows: Vec<_> = rows.collect();
     if arguments.json {
         let lines = rows.iter().map(|(report, health, _)| {
-            let mut line = serde_json::json!(report.status);
+            let mut line = report.counters();
             line["stale"] = serde_json::json!(report.stale);
             line["last_verification"] = serde_json::json!(report.last_verification);
             line["process"] = serde_json::json!(report.process);
@@ -50,7 +50,7 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
         output::print(&output::json(&lines.collect::<String>()))?;
     } else if !rows.is_empty() {
         let rows = rows.into_iter();
-        let rows = rows.map(|(report, health, notes)| (report.status, health.state, notes));
+        let rows = rows.map(|(report, health, notes)| (report, health.state, notes));
         output::print(&table(&rows.collect::<Vec<_>>()))?;
     } else if unresponsive.is_none() {
         output::print("no sink is running\n")?;
@@ -59,7 +59,7 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
 }
 
 /// The lines below a sink's row.
-fn notes(report: &StatusResponse, health: &Health, audience: &Audience) -> Vec<String> {
+fn notes(report: &Status, health: &Health, audience: &Audience) -> Vec<String> {
     let mut notes = Vec::from_iter(
         report
             .standby_note()
@@ -77,7 +77,7 @@ fn notes(report: &StatusResponse, health: &Health, audience: &Audience) -> Vec<S
             &*problem.code,
             "retrying" | "failing" | "failed" | "history-lost"
         );
-        let error = report.status.last_error.as_ref();
+        let error = report.last_error.as_ref();
         if let Some(error) =
             error.filter(|error| is_cause && error.code == report.parts.code && !health.is_standby)
         {
@@ -183,9 +183,9 @@ mod tests {
     }
 
     /// The response for a running sink whose last attempt has failed with `error`.
-    fn retrying(name: &str, error: &str) -> StatusResponse {
-        let mut report = StatusResponse::of(&Record::new(name.parse().unwrap(), "i".into(), false));
-        report.status.last_error = Some(mz_sink_admin::Failure {
+    fn retrying(name: &str, error: &str) -> Status {
+        let mut report = Status::of(&Record::new(name.parse().unwrap(), "i".into(), false));
+        report.last_error = Some(mz_sink_admin::Failure {
             code: "sink-retryable".into(),
             text: error.into(),
             ago_ms: 1,
@@ -199,7 +199,7 @@ mod tests {
         report
     }
 
-    fn notes_of(report: &StatusResponse) -> Vec<String> {
+    fn notes_of(report: &Status) -> Vec<String> {
         let evidence = &report.parts.evidence;
         let audience = Audience::default();
         let health = evidence.health(&evidence.verdict(), &audience);
@@ -218,14 +218,15 @@ mod tests {
     fn the_table_fits_a_terminal_with_80_columns() {
         let long = format!("{}/{}", "t".repeat(63), "s".repeat(63));
         let error = "the server says again and again that it cannot ".repeat(5);
-        let mut report = retrying(&long, &error);
-        report.status.changes_committed = 999_999_999_999;
         report.parts.evidence.facts.stuck = Some(StuckReason::Failing);
         for millis in [0, 59_999, 3_599_999, 359_999_999, 3_600_000_000] {
-            report.status.lag_ms = Some(millis);
-            report.status.history_left_ms = Some(millis as i64);
+            let mut report = retrying(&long, &error);
+            report.changes_committed = 999_999_999_999;
+            report.lag_ms = Some(millis);
+            report.history_left_ms = Some(millis as i64);
             report.parts.evidence.facts.lag = Some(Duration::from_millis(millis));
-            let row = (report.status.clone(), "degraded".into(), notes_of(&report));
+            let notes = notes_of(&report);
+            let row = (report, "degraded".into(), notes);
             for line in table(&[row]).lines() {
                 assert!(line.chars().count() <= 80, "{line}");
             }

@@ -15,7 +15,7 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use mz_sink_admin::{Status, StatusResponse};
+use mz_sink_admin::Status;
 use mz_sink_message::shell_word;
 use mz_sink_runtime::{ComponentPlace, Failure};
 use mz_sink_supervisor::locate;
@@ -33,7 +33,7 @@ const CA_FILE_VARIABLE: &str = "MZ_WASM_SINK_CA_FILE";
 const STANDING_BY: &str = "standing-by";
 
 /// The sinks of one process, or the reason why it has not listed them.
-type Reports = Result<Vec<StatusResponse>, Failure>;
+type Reports = Result<Vec<Status>, Failure>;
 
 /// Which processes are asked.
 #[derive(Default, Args)]
@@ -164,7 +164,7 @@ impl ProcessArguments {
     }
 
     /// All sinks, each with its process, and the error of a local process that does not respond.
-    async fn sinks(&self) -> Result<(Vec<(Process, StatusResponse)>, Option<Failure>), Failure> {
+    async fn sinks(&self) -> Result<(Vec<(Process, Status)>, Option<Failure>), Failure> {
         let mut sinks = Vec::new();
         let mut unresponsive = None;
         for (process, response) in self.reports().await? {
@@ -195,7 +195,7 @@ impl ProcessArguments {
             wanted == name(status) || wanted == status.sink || wanted == status.sink_id
         };
         let (sinks, unresponsive) = self.sinks().await?;
-        let statuses = (sinks.into_iter()).map(|(process, report)| (process, report.status));
+        let statuses = sinks.into_iter();
         let mut found = Vec::from_iter(statuses.filter(|(_, status)| is_meant(status)));
         found.sort_by_key(|(_, status)| status.state == STANDING_BY);
         let Some((_, first)) = found.first() else {
@@ -225,29 +225,23 @@ fn here() -> ProcessArguments {
 
 /// The report of the process on this machine that runs a sink, if there is one. `socket` is its
 /// `admin.socket`. Under `run`, a copy with another `target` can have the same id.
-pub async fn worker_report(
-    sink_id: &str,
-    target: &str,
-    socket: Option<PathBuf>,
-) -> Option<StatusResponse> {
+pub async fn worker_report(sink_id: &str, target: &str, socket: Option<PathBuf>) -> Option<Status> {
     let place = ProcessArguments { socket, ..here() };
     let reports = place.reports().await.ok()?.into_iter();
     let sinks = reports.flat_map(|(_, sinks)| sinks.unwrap_or_default());
     let own = sinks.filter(|report| {
-        let status = &report.status;
+        let status = report;
         let has_target = report.target.as_ref().is_none_or(|other| other == target);
         status.sink_id == sink_id && (has_target || status.tenant != "run")
     });
     // A worker that was fenced may not have noticed yet.
-    own.max_by_key(|report| (report.status.state != STANDING_BY, report.status.epoch))
+    own.max_by_key(|report| (report.state != STANDING_BY, report.epoch))
 }
 
 /// Whether a process on this machine has a sink with this id.
 pub async fn has_worker(sink_id: &str) -> bool {
     let (sinks, _) = here().sinks().await.unwrap_or_default();
-    sinks
-        .iter()
-        .any(|(_, report)| report.status.sink_id == sink_id)
+    sinks.iter().any(|(_, report)| report.sink_id == sink_id)
 }
 
 /// Whether a process on this machine runs a sink of this name.

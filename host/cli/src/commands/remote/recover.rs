@@ -1,7 +1,7 @@
 //! Requests about one sink on a server.
 
 use mz_sink_admin::recovery::DeadLetterSummary;
-use mz_sink_admin::{Problem, Status, StatusResponse, TokenInfo};
+use mz_sink_admin::{Problem, Status, TokenInfo};
 use mz_sink_runtime::Failure;
 use mz_sink_runtime::last_failure::LastFailure;
 use reqwest::{Method, RequestBuilder};
@@ -120,19 +120,11 @@ impl ServedSink {
         Ok(())
     }
 
-    /// What its worker reports.
+    /// Returns the sink's status.
     ///
     /// # Errors
-    /// Returns an error if the server is unreachable or does not run it.
+    /// Returns an error if the server is unreachable or does not run the sink.
     pub fn status(&self) -> Result<Status, Failure> {
-        Ok(self.report()?.status)
-    }
-
-    /// The sink's whole status.
-    ///
-    /// # Errors
-    /// As [`Self::status`].
-    pub fn report(&self) -> Result<StatusResponse, Failure> {
         block_on(self.process.get(&self.path)).map_err(|failure| {
             if failure.code() != "unknown-sink" {
                 return failure;

@@ -6,6 +6,7 @@
 use mz_sink_admin::recovery::{
     DeadLetterSummary, RepairOptions, RepairReport, ReplayReport, VerifyOptions, ViewReport,
 };
+use mz_sink_core::dead_letter::Selection;
 use mz_sink_runtime::Failure;
 use serde_json::{Value, json};
 
@@ -13,16 +14,30 @@ use super::{Target, tell};
 use crate::commands::remote::{ServedSink, part};
 
 impl Target {
-    /// Lists the dead letters, and prints the executor's notes about those that it ignores.
-    pub async fn dead_letters(&mut self) -> Result<Vec<DeadLetterSummary>, Failure> {
-        match self {
+    /// Lists the selected dead letters, and prints the executor's notes about those that it ignores.
+    pub async fn dead_letters(
+        &mut self,
+        selection: &Selection,
+    ) -> Result<Vec<DeadLetterSummary>, Failure> {
+        let selected = match self {
             Self::Local(executor) => {
-                let letters = executor.dead_letters().await;
+                let letters = executor.dead_letters(selection).await;
                 executor.take_notes().iter().for_each(|note| tell(note));
                 letters
             }
-            Self::Remote(sink) => sink.get("/dead-letters").await,
-        }
+            Self::Remote(sink) => {
+                let mut letters: Vec<DeadLetterSummary> = sink.get("/dead-letters").await?;
+                let mut matcher = selection.matcher();
+                letters.retain(|letter| matcher.selects(&letter.to_entry()));
+                let checked = matcher.finish();
+                (checked.map(|()| letters))
+                    .map_err(|error| Failure::usage("arguments", error.message()))
+            }
+        };
+        selected.map_err(|failure| match failure.code() {
+            "arguments" => self.advise(failure),
+            _ => failure,
+        })
     }
 
     /// Returns a dead letter as it is stored, with its row.

@@ -347,8 +347,11 @@ impl Deployment {
         let sources = (0..spec.peak_connections(&session)).map(|_| Connection::new(&self.history));
         let mut ledger = LedgerOptions::new(self.ledger.clone());
         let letters = self.letters.clone();
-        ledger.dead_letters =
-            Box::new(move || Ok(Letters::parse(&letters.0.lock().unwrap()).unwrap().entries));
+        ledger.dead_letters = Box::new(move |visit| {
+            let letters = Letters::parse(&letters.0.lock().unwrap()).unwrap();
+            letters.entries.into_iter().for_each(visit);
+            Ok(())
+        });
         let services = Services {
             ledger: self.keeps_ledger.then_some(ledger),
             ..Services::default()

@@ -1,53 +1,65 @@
 //! Keeps the keys of a worker's open dead letters, and records the deliveries that close them.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use mz_sink_core::batch::BatchInfo;
 use mz_sink_core::chunk::Chunk;
+use mz_sink_core::dead_letter::index::digest;
 use mz_sink_core::dead_letter::{Entry, KEY_VIOLATION, Refused};
 use mz_sink_core::keys::{correlation_key, key_text};
 use mz_sink_core::types::{Frontier, Timestamp, View};
 use mz_sink_driver::OpenLetters;
-use serde_json::{Value, json};
+use mz_sink_driver::spill_map::{SpillMap, pack_hex, unpack_hex};
+use serde::Deserialize;
+use serde_json::json;
 use tokio::task::spawn_blocking;
 
-use super::{Deliveries, SNAPSHOT_PREFIX, VIEW_PREFIX, is_delivered, read, rewind, write};
+use super::file::{self, Deliveries, SNAPSHOT_PREFIX, VIEW_PREFIX};
+use super::{is_delivered, path, read};
 use crate::state::State;
 
 type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// The name of a view, and the [`key_text`] of a row.
-type RowKey = (String, String);
-
-/// Returns `None` if the entry has no key, or predates `key_columns`.
-fn row_key(entry: &Entry) -> Option<RowKey> {
-    let line = serde_json::from_str::<Value>(&entry.line);
-    let text = &entry.text;
-    let columns = line.as_ref().ok()?["key_columns"].as_array()?.iter();
-    let values: Option<Vec<_>> = columns
-        .map(|column| text.as_ref()?.get(column.as_str()?))
-        .collect();
-    Some((entry.view.clone(), json!(values?).to_string()))
+/// A row of a view, as digests.
+#[derive(Clone, Copy)]
+struct RowKey {
+    view: u64,
+    /// Covers the view too.
+    row: u128,
 }
 
-/// Returns the rows whose dead letters are all from snapshots at or after `committed`, each with the time
-/// of its last one.
-fn of_uncommitted_snapshots(entries: &[Entry], committed: Frontier) -> HashMap<RowKey, Timestamp> {
-    let is_uncommitted = |entry: &&Entry| entry.snapshot && entry.change.time >= committed;
-    let (uncommitted, others): (Vec<_>, Vec<_>) = entries.iter().partition(is_uncommitted);
-    let other_keys = HashSet::<&String>::from_iter(others.iter().map(|entry| &entry.key));
-    let mut rows = HashMap::new();
-    for entry in uncommitted {
-        if !other_keys.contains(&entry.key)
-            && let Some(row) = row_key(entry)
-        {
-            let last = rows.entry(row).or_default();
-            *last = entry.change.time.max(*last);
+impl RowKey {
+    fn new(view: &str, key_text: &str) -> Self {
+        Self {
+            view: view_digest(view),
+            row: digest(view).rotate_left(1) ^ digest(key_text),
         }
     }
-    rows
+
+    /// Returns `None` if the entry has no key, or predates `key_columns`.
+    fn of(entry: &Entry) -> Option<Self> {
+        #[derive(Deserialize)]
+        struct Line {
+            key_columns: Vec<String>,
+        }
+        let line: Line = serde_json::from_str(&entry.line).ok()?;
+        let value = |column| entry.text.as_ref()?.get(column);
+        let values: Option<Vec<_>> = line.key_columns.iter().map(value).collect();
+        Some(Self::new(&entry.view, &json!(values?).to_string()))
+    }
+}
+
+fn view_digest(view: &str) -> u64 {
+    digest(view) as u64
+}
+
+/// A row's last rejected change: its timestamp, its view's digest, and its packed correlation key.
+type Rejected = [u64; 6];
+
+fn correlation_key_of([_, _, key @ ..]: Rejected) -> String {
+    unpack_hex(key)
 }
 
 /// The keys of one worker's open dead letters.
@@ -62,36 +74,41 @@ pub(crate) struct OpenKeys {
 struct Rows {
     /// The epoch in which the stored dead letters were read. A command can change them in between.
     epoch: Option<u64>,
-    /// The correlation key of each undelivered row, and the time of its last rejected change.
-    rejected: HashMap<RowKey, (String, Timestamp)>,
+    /// The undelivered rows.
+    rejected: SpillMap<6>,
     /// All entries of the file but those of comparisons, which other processes write too.
     deliveries: Deliveries,
     /// Whether `deliveries` differs from the file.
     is_changed: bool,
     /// The views that the current batch replaces, each with the frontier that was committed before.
     snapshots: BTreeMap<String, Frontier>,
-    /// The rows that only an uncommitted snapshot has rejected, each with its time.
-    uncommitted: HashMap<RowKey, Timestamp>,
+    /// The rows that only an uncommitted snapshot has rejected, each with its time and its view's digest.
+    uncommitted: SpillMap<2>,
     /// The frontier that the current batch commits.
     upper: Frontier,
 }
 
 impl Rows {
-    fn reject(&mut self, row: RowKey, correlation_key: String, time: Timestamp) {
-        self.uncommitted.remove(&row);
+    fn reject(&mut self, row: RowKey, correlation_key: &str, time: Timestamp) {
+        self.uncommitted.remove(row.row);
         // A delivery can have a later time than this rejection after an older checkpoint was imported.
-        if (self.deliveries.get(&correlation_key)).is_some_and(|at| *at > time) {
-            self.record(correlation_key.clone(), time);
+        if (self.deliveries.get(correlation_key)).is_some_and(|at| at > time) {
+            self.record(correlation_key, time);
         }
-        let (key, last) = self.rejected.entry(row).or_insert((correlation_key, time));
-        if time > *last {
-            *last = time;
-            let key = key.clone();
-            self.record(key, time);
+        match (self.rejected.get(row.row), pack_hex(correlation_key)) {
+            (Some(mut last), _) if time > last[0] => {
+                last[0] = time;
+                self.rejected.insert(row.row, last);
+                self.record(&correlation_key_of(last), time);
+            }
+            (None, Some([a, b, c, d])) => {
+                self.rejected.insert(row.row, [time, row.view, a, b, c, d]);
+            }
+            _ => {}
         }
     }
 
-    fn record(&mut self, key: String, time: Timestamp) {
+    fn record(&mut self, key: &str, time: Timestamp) {
         self.is_changed |= self.deliveries.insert(key, time) != Some(time);
     }
 
@@ -105,18 +122,17 @@ impl Rows {
                 continue;
             };
             // A snapshot that is resumed can skip the rows that it has rejected.
+            let digest = view_digest(view);
             self.uncommitted
-                .retain(|row, time| row.0 != *view || *time < info.lower);
+                .retain(|_, [time, view]| *view != digest || *time < info.lower);
             let Some(committed) = info.committed else {
                 continue;
             };
             self.snapshots.insert(view.clone(), committed);
             if info.lower < committed {
                 let key = format!("{SNAPSHOT_PREFIX}{view}");
-                self.deliveries.entry(key).or_insert(info.lower);
-                for time in self.deliveries.values_mut() {
-                    *time = info.lower.min(*time);
-                }
+                self.deliveries.views.entry(key).or_insert(info.lower);
+                self.deliveries.limit(info.lower);
                 self.is_changed = true;
             }
         }
@@ -124,13 +140,15 @@ impl Rows {
 
     /// Settles the rows of a snapshot that was given up, once a commit has passed it.
     fn settle_abandoned(&mut self) {
-        let upper = self.upper;
-        let passed = Vec::from_iter(self.uncommitted.extract_if(|_, time| *time < upper));
-        for (row, time) in passed {
-            if let Some((key, _)) = self.rejected.remove(&row) {
-                self.record(key, time + 1);
+        let mut uncommitted = std::mem::take(&mut self.uncommitted);
+        uncommitted.retain(|row, [time, _]| {
+            let is_passed = *time < self.upper;
+            if is_passed && let Some(rejected) = self.rejected.remove(row) {
+                self.record(&correlation_key_of(rejected), *time + 1);
             }
-        }
+            !is_passed
+        });
+        self.uncommitted = uncommitted;
     }
 
     /// Settles the rows of the batch's snapshots that no uncommitted write has rejected: each of them
@@ -140,11 +158,17 @@ impl Rows {
             let taken = self.deliveries.remove(&format!("{SNAPSHOT_PREFIX}{view}"));
             self.is_changed |= taken.is_some();
             let before = taken.map_or(committed, |taken| taken.min(committed));
-            let is_settled =
-                |row: &RowKey, (_, time): &mut (String, Timestamp)| row.0 == view && *time < before;
-            for (_, (key, _)) in self.rejected.extract_if(is_settled).collect::<Vec<_>>() {
-                self.record(key, before);
-            }
+            let digest = view_digest(&view);
+            let mut rejected = std::mem::take(&mut self.rejected);
+            rejected.retain(|_, last| {
+                let [time, view, ..] = *last;
+                let is_settled = view == digest && time < before;
+                if is_settled {
+                    self.record(&correlation_key_of(*last), before);
+                }
+                !is_settled
+            });
+            self.rejected = rejected;
         }
     }
 }
@@ -169,8 +193,8 @@ impl OpenKeys {
             view, chunk, row, ..
         } = *refused;
         self.rows().reject(
-            (view.name.clone(), key_text(view, chunk, row)),
-            correlation_key(sink_id, view, chunk, row),
+            RowKey::new(&view.name, &key_text(view, chunk, row)),
+            &correlation_key(sink_id, view, chunk, row),
             chunk.timestamps[row],
         );
     }
@@ -178,52 +202,84 @@ impl OpenKeys {
     /// Reads the stored dead letters for a worker that resumes from `committed`. Does blocking I/O.
     fn load(&self, epoch: u64, committed: Option<Frontier>) {
         let config = self.state.config();
-        // The next claim reads an unreadable store again.
-        let entries = crate::dead_letters::list(&config)
-            .ok()
-            .flatten()
-            .unwrap_or_default();
-        let mut deliveries = read(&config);
-        let stored = deliveries.clone();
-        if let Some(committed) = committed {
-            rewind(&mut deliveries, committed);
-        }
-        let keys: HashSet<_> = entries.iter().map(|entry| &entry.key).collect();
-        let is_of_view = |key: &str| key.starts_with(VIEW_PREFIX);
-        deliveries.retain(|key, _| {
-            keys.contains(key) || is_of_view(key) || key.starts_with(SNAPSHOT_PREFIX)
-        });
-        if deliveries != stored {
-            write(&config, &deliveries);
-        }
-        let mut rows = self.rows();
-        rows.epoch = Some(epoch);
-        rows.rejected = [].into();
-        rows.deliveries = deliveries.clone();
-        rows.deliveries.retain(|key, _| !is_of_view(key));
-        // The dead letter of a duplicated key is removed once the key is unique again.
-        for entry in &entries {
-            if entry.category != KEY_VIOLATION
-                && !is_delivered(&deliveries, entry)
-                && let Some(row) = row_key(entry)
-            {
-                rows.reject(row, entry.key.clone(), entry.change.time);
+        let mut stored = read(&config);
+        let mut rows = Rows {
+            epoch: Some(epoch),
+            ..Rows::default()
+        };
+        // After the import of an older checkpoint, the changes from there on are written again and can be
+        // rejected this time, whatever a comparison has found.
+        for (key, frontier) in &mut stored.views {
+            match committed {
+                _ if key.starts_with(SNAPSHOT_PREFIX) => {
+                    rows.deliveries.insert(key, *frontier);
+                }
+                Some(committed) if key.starts_with(VIEW_PREFIX) && committed < *frontier => {
+                    *frontier = committed;
+                    rows.is_changed = true;
+                }
+                _ => {}
             }
         }
-        rows.uncommitted.clear();
-        if self.repeats_snapshots
-            && let Some(committed) = committed
-        {
-            rows.uncommitted = of_uncommitted_snapshots(&entries, committed);
+        let is_uncommitted = |entry: &Entry| {
+            self.repeats_snapshots
+                && entry.snapshot
+                && committed.is_some_and(|committed| entry.change.time >= committed)
+        };
+        let mut uncommitted = SpillMap::<2>::default();
+        // The next claim reads an unreadable store again.
+        let _ = crate::dead_letters::for_each(&config, &mut |entry| {
+            // Only the deliveries of stored dead letters are kept.
+            if let Some(time) = stored.get(&entry.key)
+                && rows.deliveries.get(&entry.key).is_none()
+            {
+                rows.deliveries.insert(&entry.key, time);
+            }
+            let Some(row) = RowKey::of(&entry) else {
+                return;
+            };
+            let time = entry.change.time;
+            // The dead letter of a duplicated key is removed once the key is unique again.
+            if entry.category != KEY_VIOLATION && !is_delivered(&stored, &entry) {
+                // A table lists the dead letters of a row in any order.
+                let newer = rows.rejected.get(row.row).filter(|last| last[0] > time);
+                rows.reject(row, &entry.key, newer.map_or(time, |last| last[0]));
+                if let Some(last) = newer {
+                    rows.record(&entry.key, last[0]);
+                }
+            }
+            if is_uncommitted(&entry) {
+                let last = uncommitted
+                    .get(row.row)
+                    .map_or(time, |[last, _]| last.max(time));
+                uncommitted.insert(row.row, [last, row.view]);
+            }
+        });
+        if !uncommitted.is_empty() {
+            let _ = crate::dead_letters::for_each(&config, &mut |entry| {
+                if !is_uncommitted(&entry)
+                    && let Some(row) = RowKey::of(&entry)
+                {
+                    uncommitted.remove(row.row);
+                }
+            });
         }
+        rows.uncommitted = uncommitted;
+        let stored_len = stored.len();
+        stored.views.retain(|key, _| key.starts_with(VIEW_PREFIX));
+        if rows.is_changed || rows.deliveries.len() + stored.views.len() != stored_len {
+            file::write(&path(&config), rows.deliveries.iter().chain(stored.views));
+        }
+        rows.is_changed = false;
+        *self.rows() = rows;
     }
 }
 
 // Tokio reports a panic of the blocking tasks here, and no write depends on their results.
 impl OpenLetters for OpenKeys {
-    fn retain_open(&self, letters: &mut Vec<Entry>) {
+    fn filter(&self) -> Box<dyn Fn(&Entry) -> bool + '_> {
         let deliveries = read(&self.state.config());
-        letters.retain(|letter| !is_delivered(&deliveries, letter));
+        Box::new(move |letter| !is_delivered(&deliveries, letter))
     }
 
     fn begin(self: Arc<Self>, views: &[View], info: &BatchInfo) -> Task {
@@ -245,12 +301,13 @@ impl OpenLetters for OpenKeys {
 
     fn close(&self, view: &View, chunk: &Chunk, row: usize, time: Timestamp) {
         let mut rows = self.rows();
-        let row = (view.name.clone(), key_text(view, chunk, row));
-        if (rows.rejected.get(&row)).is_some_and(|(_, rejected)| time > *rejected)
+        let row = RowKey::new(&view.name, &key_text(view, chunk, row)).row;
+        if let Some(last) = rows.rejected.get(row)
+            && time > last[0]
             && !view.key.is_empty()
-            && let Some((key, _)) = rows.rejected.remove(&row)
         {
-            rows.record(key, time);
+            rows.rejected.remove(row);
+            rows.record(&correlation_key_of(last), time);
         }
     }
 
@@ -261,11 +318,13 @@ impl OpenLetters for OpenKeys {
         }
         let is_changed = std::mem::take(&mut self.rows().is_changed);
         let store = move || {
-            let config = self.state.config();
-            let mut deliveries = read(&config);
-            deliveries.retain(|key, _| key.starts_with(VIEW_PREFIX));
-            deliveries.extend(self.rows().deliveries.clone());
-            write(&config, &deliveries);
+            let path = path(&self.state.config());
+            let is_of_view = |key: &str| key.starts_with(VIEW_PREFIX);
+            // The snapshots' entries limit those of the views.
+            let keeps = |key: &str| is_of_view(key) || key.starts_with(SNAPSHOT_PREFIX);
+            let mut views = Deliveries::read(&path, keeps).views;
+            views.retain(|key, _| is_of_view(key));
+            file::write(&path, self.rows().deliveries.iter().chain(views));
         };
         Box::pin(async move {
             if is_changed {

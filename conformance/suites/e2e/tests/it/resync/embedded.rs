@@ -33,7 +33,7 @@ async fn a_program_that_embeds_the_runtime_has_the_dead_letters_of_run() {
     running.await.unwrap().unwrap();
 
     assert_eq!(site.kept_values("").await, ["bad"]);
-    assert_eq!(dead_letters::list(&config).unwrap().unwrap().len(), 1);
+    assert_eq!(dead_letters::summarize(&config).unwrap().unwrap().stored, 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -33,6 +33,8 @@ mod state;
 mod superseded;
 mod undelivered;
 mod withheld;
+#[cfg(target_os = "linux")]
+mod work;
 
 use std::ffi::OsStr;
 use std::path::PathBuf;

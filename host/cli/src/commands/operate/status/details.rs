@@ -3,10 +3,9 @@
 use std::time::Duration;
 
 use mz_sink_admin::LastVerification;
-use mz_sink_admin::StatusResponse;
+use mz_sink_admin::Status;
 use mz_sink_core::catalog::CatalogError;
 use mz_sink_core::checkpoint::Checkpoint;
-use mz_sink_core::dead_letter::Entry;
 use mz_sink_core::ledger::Gap;
 use mz_sink_core::recovery::Recovery;
 use mz_sink_core::release::resume_as_of;
@@ -51,13 +50,13 @@ pub(super) struct Details<'a> {
     /// The next start's action if the history is lost.
     recovery: Recovery,
     /// `None` if no file is configured.
-    letters: Option<Vec<Entry>>,
+    letters: Option<dead_letters::Summary>,
     /// The rows in the target by view, if they were counted.
     rows: Vec<(String, u64)>,
     /// How many rows of an unfinished batch are delivered, and how many it has.
     delivered: Option<(u64, u64)>,
     /// The report of the process that runs the sink, if it is on this machine.
-    worker: Option<&'a StatusResponse>,
+    worker: Option<&'a Status>,
 }
 
 fn missing_view(error: &CatalogError) -> Message {
@@ -72,7 +71,7 @@ fn missing_view(error: &CatalogError) -> Message {
 impl<'a> Details<'a> {
     pub(super) async fn read(
         deployment: &Deployment,
-        worker: Option<&'a StatusResponse>,
+        worker: Option<&'a Status>,
         stale_check: &mut StaleCheck,
         counts_rows: bool,
     ) -> Result<Self, Failure> {
@@ -163,7 +162,7 @@ impl<'a> Details<'a> {
             i128::from(resume_as_of(committed)) - i128::from(readable)
         });
         let config = deployment.state()?.config();
-        let letters = dead_letters::list(&config)?;
+        let letters = dead_letters::summarize(&config)?;
         Ok(Self {
             sink_id: sink_id.clone(),
             is_same_component: found
@@ -182,7 +181,7 @@ impl<'a> Details<'a> {
                 lag,
                 idle_interval: deployment.session().idle_commit_interval,
                 may_run_once: !config.is_served(),
-                dead_letters: (letters.as_ref()).map(|all| dead_letters::undelivered(&config, all)),
+                dead_letters: (letters.as_ref()).map(|all| all.undelivered),
                 verification: deployment.state()?.verification(),
                 ..Position::default()
             },
@@ -198,10 +197,8 @@ impl<'a> Details<'a> {
         })
     }
 
-    fn set_worker(&mut self, worker: Option<&'a StatusResponse>) {
-        let writer = worker
-            .map(|report| &report.status)
-            .filter(|worker| worker.is_ready && worker.epoch == self.position.epoch);
+    fn set_worker(&mut self, worker: Option<&'a Status>) {
+        let writer = worker.filter(|worker| worker.is_ready && worker.epoch == self.position.epoch);
         if let Some(lag_ms) = writer.and_then(|writer| writer.lag_ms) {
             self.position.lag = self.position.lag.min(Some(Duration::from_millis(lag_ms)));
             self.is_lag_exact = true;
@@ -260,16 +257,16 @@ impl<'a> Details<'a> {
         for (view, count) in &self.rows {
             rows.push(("rows", one_line(&format!("{count} in {view}"))));
         }
-        let letters = match self.letters.as_deref() {
+        let letters = match self.letters.as_ref().map(|all| (all, &all.latest)) {
             None => Message::new("not stored: dead_letter.path is not set"),
-            Some(all @ [.., last]) => Message::new(&last.message).after(format!(
+            Some((all, Some(last))) => Message::new(&last.message).after(format!(
                 "{}, of which {} superseded; the latest was rejected at {} ({}): ",
-                all.len(),
-                all.len() - self.position.dead_letters.unwrap_or(0),
+                all.stored,
+                all.stored - all.undelivered,
                 output::time(last.change.time),
                 last.category
             )),
-            Some([]) => Message::new("none"),
+            Some((_, None)) => Message::new("none"),
         };
         rows.push(("dead letters", reader::line(&letters, audience)));
         rows.push(sink_id);
@@ -303,7 +300,7 @@ impl<'a> Details<'a> {
                 .advise_with("run {}", [short_command("resnapshot")]);
             reader::line(&message, audience)
         };
-        let stuck = self.worker.and_then(|report| report.status.stuck.as_ref());
+        let stuck = self.worker.and_then(|report| report.stuck.as_ref());
         if stuck.is_some_and(|stuck| stuck.code == "history-lost") {
             return lost("the sink cannot resume");
         }
@@ -352,12 +349,12 @@ impl<'a> Details<'a> {
             held_by_command: Some(found.is_some_and(Checkpoint::is_held)),
             views,
             rows: (!self.rows.is_empty()).then(|| self.rows.iter().cloned().collect()),
-            dead_letters: self.letters.as_ref().map(Vec::len),
+            dead_letters: self.letters.as_ref().map(|all| all.stored),
             is_view_missing: Some(self.lacks_view),
             stale: self.stale.clone(),
             last_verification: self.last_verification(),
             state: Some(&self.state),
-            worker: self.worker.map(|report| &report.status),
+            worker: self.worker.map(Status::counters),
             ..StatusJson::default()
         }
     }

@@ -8,7 +8,7 @@ mod tests;
 
 use std::time::{Duration, UNIX_EPOCH};
 
-use mz_sink_admin::StatusResponse;
+use mz_sink_admin::Status;
 use mz_sink_admin::health::{Evidence, Health};
 use mz_sink_compare::verification::Verification;
 use mz_sink_core::types::CLOSED;
@@ -50,7 +50,7 @@ pub(super) struct Position {
 
 /// Everything that is known about a sink. Times are in milliseconds since the Unix epoch.
 pub(super) struct Sources<'a> {
-    worker: Option<&'a StatusResponse>,
+    worker: Option<&'a Status>,
     pub(super) last_run: Option<LastRun>,
     pub(super) position: Option<Position>,
     /// Why there is no position.
@@ -68,7 +68,7 @@ pub(super) struct Headline {
 
 impl<'a> Sources<'a> {
     pub(super) fn new(
-        worker: Option<&'a StatusResponse>,
+        worker: Option<&'a Status>,
         last_run: Option<LastRun>,
         max_lag: Duration,
     ) -> Self {
@@ -85,7 +85,7 @@ impl<'a> Sources<'a> {
     pub(super) fn headline(&self, audience: &Audience) -> Headline {
         let (mut evidence, entered) = match self.worker {
             Some(report) => {
-                let entered = self.now.saturating_sub(report.status.state_for_ms);
+                let entered = self.now.saturating_sub(report.state_for_ms);
                 (report.parts.evidence.clone(), Some(entered))
             }
             None => self.without_worker(audience),

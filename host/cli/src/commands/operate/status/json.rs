@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use mz_sink_admin::LastVerification;
 use mz_sink_admin::health::Health;
-use mz_sink_admin::{LastVerification, Status};
 use serde::Serialize;
 use serde_json::Value;
 
@@ -35,7 +35,7 @@ pub(super) struct StatusJson<'a> {
     pub(super) stale: Value,
     pub(super) last_verification: Option<LastVerification>,
     pub(super) state: Option<&'a Locations>,
-    pub(super) worker: Option<&'a Status>,
+    pub(super) worker: Option<Value>,
 }
 
 #[derive(Serialize)]

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use mz_sink_admin::StatusResponse;
+use mz_sink_admin::Status;
 use mz_sink_health::verdict::Process;
 use mz_sink_runtime::last_run::LastRun;
 
@@ -17,7 +17,7 @@ pub(super) async fn observe(
     target: &str,
     socket: Option<PathBuf>,
     run: Option<LastRun>,
-) -> (Option<StatusResponse>, Option<LastRun>) {
+) -> (Option<Status>, Option<LastRun>) {
     let mut worker = remote::worker_report(sink_id, target, socket).await;
     let is_active = (worker.as_ref()).is_some_and(|report| !report.parts.evidence.is_standby);
     if is_active {
@@ -27,10 +27,7 @@ pub(super) async fn observe(
         return (worker, run);
     };
     let run = run.after_next_heartbeat().await;
-    if let Some(standby) = worker
-        .as_mut()
-        .filter(|worker| worker.status.epoch < run.epoch)
-    {
+    if let Some(standby) = worker.as_mut().filter(|worker| worker.epoch < run.epoch) {
         match run.process() {
             Process::Unresponsive => standby.parts.evidence.facts.process = Process::Unresponsive,
             Process::Killed => standby.parts.evidence.facts.process = Process::Exited,

@@ -43,7 +43,7 @@ fn the_report_of_a_worker_decides_the_state() {
             evidence["facts"][name] = value.clone();
         }
         let record = Record::new("a/s".parse().unwrap(), "s".into(), false);
-        let mut response = json!(StatusResponse::of(&record));
+        let mut response = json!(Status::of(&record));
         response["parts"]["evidence"] = evidence;
         let report = serde_json::from_value(response).unwrap();
         expect(
