@@ -1,6 +1,6 @@
 //! Reads one view of a batch into ledger entries, and computes its difference from the ledger.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::HashSet;
 use std::future::poll_fn;
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use mz_sink_core::release::CHUNK_BYTES;
 use mz_sink_core::types::{Frontier, Op, Timestamp, View};
 
 use super::Error;
-use super::letters::{Letters, Refusal};
+use super::letters::{Letters, Refusals};
 use super::log::{Log, Sorter};
 use super::scan::Scan;
 use super::spool::Spool;
@@ -138,11 +138,25 @@ impl ViewRows<'_> {
             self.doubt_duplicates(all).await?;
         }
 
-        let refused = self.last_refusals(table, letters).await?;
-        for (key, letter) in refused.iter().filter(|(_, last)| !last.is_put()) {
-            let version = Version::new(letter.time, State::Rejected);
-            for sorter in all.iter_mut().chain([&mut marks]) {
-                sorter.push(self.log, key, version).await?;
+        // The letters that have the last change of their key in `table`.
+        let mut refused = Refusals::default();
+        let mut offset = 0;
+        while let Some(letters) = letters
+            && let newest @ [_, ..] = &*letters.next_keys(&mut offset)?
+        {
+            let keys = Vec::from_iter(newest.iter().map(|(key, _)| key.clone()));
+            let found = self.log.look_up(&table.runs, &keys).await?;
+            for ((key, letter), entries) in newest.iter().zip(found) {
+                if entries.doubt() != Some(letter.time) {
+                    continue;
+                }
+                refused.insert(key, *letter);
+                if !letter.is_put() {
+                    let version = Version::new(letter.time, State::Rejected);
+                    for sorter in all.iter_mut().chain([&mut marks]) {
+                        sorter.push(self.log, key, version).await?;
+                    }
+                }
             }
         }
 
@@ -217,38 +231,23 @@ impl ViewRows<'_> {
         time: Timestamp,
         spool: &mut Spool,
     ) -> Result<(), Error> {
-        let is_put = |all: &[Refusal]| all.last().is_some_and(Refusal::is_put);
-        let refused = letters.by_key.iter().filter(|(_, all)| is_put(all));
-        let mut keys = Vec::from_iter(refused.map(|(key, _)| key.clone()));
-        keys.sort_unstable();
-        let found = self.log.look_up(runs, &keys).await?;
         let codec = self.codec();
         let mut open = self.empty_chunk();
-        for (key, entries) in keys.iter().zip(found) {
-            // An unconfirmed entry is that of a row which the resync sends.
-            let is_settled = entries.0.iter().all(|(_, is_confirmed)| *is_confirmed);
-            if is_settled && !entries.may_be_present() {
-                codec.push_row(key, (time, 0, -1), &mut open)?;
-                spool.take_if_full(&mut open)?;
+        let mut offset = 0;
+        while let newest @ [_, ..] = &*letters.next_keys(&mut offset)? {
+            let puts = newest.iter().filter(|(_, letter)| letter.is_put());
+            let keys = Vec::from_iter(puts.map(|(key, _)| key.clone()));
+            let found = self.log.look_up(runs, &keys).await?;
+            for (key, entries) in keys.iter().zip(found) {
+                // An unconfirmed entry is that of a row which the resync sends.
+                let is_settled = entries.0.iter().all(|(_, is_confirmed)| *is_confirmed);
+                if is_settled && !entries.may_be_present() {
+                    codec.push_row(key, (time, 0, -1), &mut open)?;
+                    spool.take_if_full(&mut open)?;
+                }
             }
         }
         spool.take(&mut open)
-    }
-
-    /// Returns the `letters` that have the last change of their key in `table`.
-    async fn last_refusals<'l>(
-        &mut self,
-        table: &Table,
-        letters: Option<&'l Letters>,
-    ) -> Result<BTreeMap<Vec<u8>, &'l Refusal>, Error> {
-        let letters = letters.iter().flat_map(|letters| &letters.by_key);
-        let (keys, newest): (Vec<_>, Vec<&Refusal>) = letters
-            .filter_map(|(key, all)| Some((key.clone(), all.last()?)))
-            .unzip();
-        let found = self.log.look_up(&table.runs, &keys).await?;
-        let last = keys.into_iter().zip(newest).zip(found);
-        let last = last.filter(|((_, letter), entries)| entries.doubt() == Some(letter.time));
-        Ok(last.map(|(letter, _)| letter).collect())
     }
 
     /// Returns the codecs for checking whether a row still matches its digest in `table`: one for

@@ -1,7 +1,8 @@
 //! Reads the open dead letters, which are the record of the last row that the target has refused for
 //! each key. The ledger itself only records that it was refused.
 
-use std::collections::HashMap;
+use std::io::{self, BufReader, Read as _, Seek as _, SeekFrom, Write as _};
+use std::sync::Mutex;
 
 use mz_sink_core::chunk::Chunk;
 use mz_sink_core::dead_letter::{Entry, KEY_VIOLATION, row_digest};
@@ -9,16 +10,44 @@ use mz_sink_core::delivery::{AWAITS_RECORD, Letter};
 use mz_sink_core::ledger::{Layout, RowCodec};
 use mz_sink_core::session::Write;
 use mz_sink_core::types::{Envelope, Frontier, Timestamp, View};
+use tempfile::SpooledTempFile;
+use xxhash_rust::xxh3::{xxh3_128, xxh3_128_with_seed};
 
 use super::{Error, Ledger, ReadDeadLetters};
 use crate::batch::Prepare;
 use crate::disk::blocking;
+use crate::mutex::lock;
+use crate::spill_map::SpillMap;
 
-/// The open dead letters of one view by their ledger keys, the oldest first.
-#[derive(Default)]
+/// The keys of a view's dead letters go to a temporary file beyond this size, and are read in such parts.
+const KEY_BYTES: usize = 256 << 10;
+
+/// The open dead letters of one view by their ledger keys.
 pub(super) struct Letters {
-    pub(super) by_key: HashMap<Vec<u8>, Vec<Refusal>>,
+    newest: Refusals,
+    /// The others, by a digest of their key and time.
+    older: SpillMap<4>,
+    /// Each key once, after its length.
+    keys: Mutex<SpooledTempFile>,
     committed: Frontier,
+}
+
+/// One [`Refusal`] for each of some ledger keys.
+#[derive(Default)]
+pub(super) struct Refusals(SpillMap<4>);
+
+impl Refusals {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(super) fn get(&self, key: &[u8]) -> Option<Refusal> {
+        self.0.get(xxh3_128(key)).map(Refusal::unpack)
+    }
+
+    pub(super) fn insert(&mut self, key: &[u8], refusal: Refusal) {
+        self.0.insert(xxh3_128(key), refusal.pack());
+    }
 }
 
 /// What the ledger needs to know of a dead letter.
@@ -26,7 +55,7 @@ pub(super) struct Letters {
 pub(super) struct Refusal {
     pub(super) time: Timestamp,
     /// The [digest](Entry::row_digest) of a put's row, or `None` for a delete.
-    row: Option<[u8; 16]>,
+    row: Option<u128>,
     awaits_record: bool,
 }
 
@@ -34,8 +63,22 @@ impl Refusal {
     fn of(entry: &Entry) -> Self {
         Self {
             time: entry.change.time,
-            row: entry.row_digest(),
+            row: entry.row_digest().map(u128::from_le_bytes),
             awaits_record: entry.category == AWAITS_RECORD,
+        }
+    }
+
+    fn pack(self) -> [u64; 4] {
+        let row = self.row.unwrap_or_default();
+        let flags = u64::from(self.is_put()) | u64::from(self.awaits_record) << 1;
+        [self.time, (row >> 64) as u64, row as u64, flags]
+    }
+
+    fn unpack([time, high, low, flags]: [u64; 4]) -> Self {
+        Self {
+            time,
+            row: (flags & 1 != 0).then_some(u128::from(high) << 64 | u128::from(low)),
+            awaits_record: flags & 2 != 0,
         }
     }
 
@@ -45,11 +88,64 @@ impl Refusal {
 
     /// Whether the dead letter has the given change of its key, at any timestamp.
     pub(super) fn has_row(&self, view: &View, chunk: &Chunk, row: usize) -> bool {
-        self.row == row_digest(view, chunk, row)
+        self.row == row_digest(view, chunk, row).map(u128::from_le_bytes)
     }
 }
 
 impl Letters {
+    fn new(committed: Frontier) -> Self {
+        Self {
+            newest: Refusals::default(),
+            older: SpillMap::default(),
+            keys: Mutex::new(tempfile::spooled_tempfile(KEY_BYTES)),
+            committed,
+        }
+    }
+
+    fn add(&mut self, key: &[u8], refusal: Refusal) -> io::Result<()> {
+        let Some(other) = self.newest.get(key) else {
+            self.newest.insert(key, refusal);
+            let record = [&(key.len() as u32).to_le_bytes(), key].concat();
+            return lock(&self.keys).write_all(&record);
+        };
+        let older = if other.time <= refusal.time {
+            self.newest.insert(key, refusal);
+            other
+        } else {
+            refusal
+        };
+        self.older
+            .insert(xxh3_128_with_seed(key, older.time), older.pack());
+        Ok(())
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.newest.is_empty()
+    }
+
+    /// Returns some keys in order, each with its newest dead letter, or nothing after the last one.
+    /// `offset` must start at zero.
+    pub(super) fn next_keys(&self, offset: &mut u64) -> Result<Vec<(Vec<u8>, Refusal)>, Error> {
+        let read = |offset: &mut u64| {
+            let mut file = lock(&self.keys);
+            let end = file.seek(SeekFrom::End(0))?.min(*offset + KEY_BYTES as u64);
+            file.seek(SeekFrom::Start(*offset))?;
+            let mut file = BufReader::new(&mut *file);
+            let mut keys = Vec::new();
+            while *offset < end {
+                let mut length = [0; 4];
+                file.read_exact(&mut length)?;
+                let mut key = vec![0; u32::from_le_bytes(length) as usize];
+                file.read_exact(&mut key)?;
+                *offset += (length.len() + key.len()) as u64;
+                keys.extend(self.newest.get(&key).map(|refusal| (key, refusal)));
+            }
+            keys.sort_unstable_by(|a, b| a.0.cmp(&b.0));
+            io::Result::Ok(keys)
+        };
+        blocking(|| read(offset)).map_err(|error| Error::DeadLetters(error.to_string()))
+    }
+
     /// Returns the dead letter of this very change, or else the newest one of its `key`.
     pub(super) fn find(
         &self,
@@ -58,9 +154,13 @@ impl Letters {
         chunk: &Chunk,
         row: usize,
     ) -> Option<Letter> {
-        let letters = self.by_key.get(key)?;
-        let own = letters.binary_search_by_key(&chunk.timestamps[row], |letter| letter.time);
-        let letter = &letters[own.unwrap_or(letters.len() - 1)];
+        let time = chunk.timestamps[row];
+        let mut letter = self.newest.get(key)?;
+        if letter.time != time
+            && let Some(own) = self.older.get(xxh3_128_with_seed(key, time))
+        {
+            letter = Refusal::unpack(own);
+        }
         Some(Letter {
             time: letter.time,
             has_row: letter.has_row(view, chunk, row),
@@ -106,11 +206,9 @@ impl Ledger {
             .min(write.info.committed.unwrap_or_default());
         let codec = |view| RowCodec::new(view, &Layout::of(view, Envelope::Upsert), 0);
         let codecs = Vec::from_iter(write.views.iter().map(codec));
-        let none = |_| Letters {
-            by_key: HashMap::new(),
-            committed,
-        };
-        let mut letters = Vec::from_iter(write.views.iter().map(none));
+        let none = || Vec::from_iter(write.views.iter().map(|_| Letters::new(committed)));
+        let mut letters = none();
+        let mut is_complete = true;
         let read = blocking(|| {
             let is_open = prepare.open_letters.as_ref().map(|open| open.filter());
             (self.dead_letters)(&mut |entry| {
@@ -127,16 +225,14 @@ impl Ledger {
                     && (is_new || resync_of.contains(&(index as u32)))
                     && let Some(key) = key_of(&entry, &write.views[index], &codecs[index])
                 {
-                    let of_key = letters[index].by_key.entry(key);
-                    let of_key = of_key.or_insert_with(|| Vec::with_capacity(1));
-                    let at = of_key.partition_point(|other| other.time <= entry.change.time);
-                    of_key.insert(at, Refusal::of(&entry));
+                    is_complete &= letters[index].add(&key, Refusal::of(&entry)).is_ok();
                 }
             })
         });
-        if read.is_err() {
-            letters.iter_mut().for_each(|view| view.by_key.clear());
+        if read.is_ok() && is_complete {
+            letters
+        } else {
+            none()
         }
-        letters
     }
 }

@@ -180,7 +180,7 @@ impl Ledger {
                 return pending.is_repeated;
             }
             let letters = pending.letters.get(view as usize);
-            pending.is_interrupted || letters.is_some_and(|letters| !letters.by_key.is_empty())
+            pending.is_interrupted || letters.is_some_and(|letters| !letters.is_empty())
         })
     }
 

@@ -329,6 +329,7 @@ async fn compare_view<S: Source>(
             form => form?,
         },
     };
+    let page_size = target::page_size(&first, options.memory)?;
     let influences = form.influences().clone();
     let ignores_columns = limits.ignores_application && !influences.trigger_columns.is_empty();
     if ignores_columns {
@@ -382,7 +383,7 @@ async fn compare_view<S: Source>(
     let view_rows = subscription.estimated_rows;
     let until = watch::Sender::new(ReadUntil::Unknown);
     let targets = async {
-        let of_target = target::read(sink, job, &form, view_rows, of_target).await?;
+        let of_target = target::read(sink, job, &form, (view_rows, page_size), of_target).await?;
         // Find a frontier that is above every change that the worker can have written so far.
         let end = match is_exact {
             true => committed(sink, config).await?,

@@ -12,11 +12,23 @@ use mz_sink_core::session::SessionError;
 use super::columns::ListedColumns;
 use super::parts::Parts;
 use super::retry::PageRetries;
-use super::{Job, Page, ReadBack, VerifyFailure};
+use super::{FIRST_ROWS, Job, Page, ReadBack, VerifyFailure};
 use crate::disk::blocking;
 
-/// The number of rows requested per page.
+/// The number of rows requested per page, unless they are wide.
 const ROWS: u32 = 5000;
+
+/// A page may take this fraction of a comparison's memory, because the sink and the host each hold
+/// several copies of it.
+const PAGES_IN_MEMORY: usize = 8;
+
+/// Returns how many rows like those of the `first` page to request at a time. The number stays the same
+/// during a read, because a sink's token may be a page number.
+pub(super) fn page_size(first: &Page, memory: usize) -> Result<u32, PageError> {
+    let rows = mz_sink_compare::count(&first.rows)?.max(1) as usize;
+    let fitting = memory / PAGES_IN_MEMORY / first.rows.len().div_ceil(rows).max(1);
+    Ok(fitting.clamp(FIRST_ROWS as usize, ROWS as usize) as u32)
+}
 
 /// The `(factor, slack)` that detects endless pagination. A read fails once the target has returned
 /// more than `factor * view rows + slack` rows.
@@ -66,7 +78,7 @@ pub(super) async fn read(
     sink: &mut impl ReadBack,
     job: &Job<'_>,
     form: &Form,
-    view_rows: u64,
+    (view_rows, page_size): (u64, u32),
     (mut parts, mut columns): (Parts, ListedColumns),
 ) -> Result<(Parts, ListedColumns), VerifyFailure> {
     let view = job.index as u32;
@@ -74,7 +86,7 @@ pub(super) async fn read(
     let progress = job.progress;
     // The page tokens seen so far. A repeated token means that the pagination would never end.
     let mut seen_tokens = HashSet::new();
-    let mut next_page = Some(page(sink, view, None, ROWS).await?);
+    let mut next_page = Some(page(sink, view, None, page_size).await?);
     let earlier = progress.of_targets.load(Relaxed);
     // Apply a size limit to a shared target, which can be much larger than the view.
     let max_bytes = if limits.shares_target {
@@ -106,7 +118,7 @@ pub(super) async fn read(
             .as_ref()
             .is_some_and(|next| !seen_tokens.insert(next.clone()));
         if next.is_some() && !is_repeat {
-            next_page = Some(page(sink, view, next, ROWS).await?);
+            next_page = Some(page(sink, view, next, page_size).await?);
         }
         let count;
         (parts, columns, count) = stored.await.map_err(std::io::Error::other)??;

@@ -312,7 +312,7 @@ fn on_server(sink: &remote::ServedSink, arguments: &Arguments) -> Result<(), Fai
     }
     loop {
         let report = sink.status()?;
-        let worker = report;
+        let worker = &report;
         let stale = &json!(report.stale);
         let verified = report.last_verification_for(&audience);
         // A sink whose files are refused has a status, but its dead letters cannot be located.

@@ -218,9 +218,9 @@ mod tests {
     fn the_table_fits_a_terminal_with_80_columns() {
         let long = format!("{}/{}", "t".repeat(63), "s".repeat(63));
         let error = "the server says again and again that it cannot ".repeat(5);
-        report.parts.evidence.facts.stuck = Some(StuckReason::Failing);
         for millis in [0, 59_999, 3_599_999, 359_999_999, 3_600_000_000] {
             let mut report = retrying(&long, &error);
+            report.parts.evidence.facts.stuck = Some(StuckReason::Failing);
             report.changes_committed = 999_999_999_999;
             report.lag_ms = Some(millis);
             report.history_left_ms = Some(millis as i64);

@@ -4,13 +4,18 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use e2e::{Host, PATIENCE};
+use mz_sink_runtime::Config;
+use mz_sink_runtime::dead_letters::Counter;
 use postgres_server::Database;
 use serde_json::Value;
+use tokio::task::block_in_place;
 use tokio_postgres::Client;
 
 use super::{FAST, ORDERS, Site};
 
 const MIB: u64 = 1 << 20;
+
+const IN_TABLE: &str = "dead_letter.store = 'postgres:state'\npostgres.state.url = 'URL'";
 
 const LETTERS: &str = "mz_wasm_sink_dead_letters";
 
@@ -27,11 +32,12 @@ impl Site {
         let site = Self::new().await;
         site.control.set_retention(ORDERS, 3_600_000).unwrap();
         let database = postgres_server::database().await.unwrap();
+        let url = database.url();
+        let settings = settings.replace("URL", &url);
         let config = format!(
             "sink_id = 's'\ncomponent.file = 'builtin:postgres'\nsource.object = '{ORDERS}'\n\
-             source.key = ['k']\npostgres.main.url = '{}'\nsink.on_violation = 'reject'\n\
-             {settings}\n{FAST}",
-            database.url()
+             source.key = ['k']\npostgres.main.url = '{url}'\nsink.on_violation = 'reject'\n\
+             {settings}\n{FAST}"
         );
         std::fs::write(site.directory.join("mz-wasm-sink.toml"), config).unwrap();
         site.command("run --once", 0).await;
@@ -103,7 +109,7 @@ async fn a_repair_takes_little_more_memory_than_its_comparison() {
         .peak_memory("verify --memory 4MiB --repair --yes", 0)
         .await;
     assert!(output.contains("5001 rows were rewritten"), "{output}");
-    assert!(output.contains("different in v"), "{output}");
+    assert!(output.contains(r#"different values in "v""#), "{output}");
     assert!(
         repaired < compared + 32 * MIB,
         "{repaired} after {compared}"
@@ -161,11 +167,50 @@ async fn many_dead_letters_in_a_file_cost_little_memory_and_are_not_read_for_one
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs PostgreSQL"]
 async fn the_dead_letters_of_one_write_are_stored_in_one_transaction() {
-    let (site, _database, client) =
-        Site::with_strict_table("dead_letter.store = 'postgres:main'").await;
+    let (site, _database, client) = Site::with_strict_table(IN_TABLE).await;
     site.insert_keys(10..60, "bad").await;
     site.command("run --once", 0).await;
     let stored = format!("SELECT count(*), count(DISTINCT xmin::text) FROM {LETTERS}");
     let row = client.query_one(&stored, &[]).await.unwrap();
     assert_eq!((row.get::<_, i64>(0), row.get::<_, i64>(1)), (50, 1));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
+async fn a_table_of_dead_letters_is_not_read_to_find_out_that_it_is_unchanged() {
+    let (site, _database, client) = Site::with_strict_table(IN_TABLE).await;
+    site.insert_keys(10..60, "bad").await;
+    site.command("run --once", 0).await;
+    // The policy counts each row that is read, at once.
+    let count_reads = format!(
+        "CREATE SEQUENCE reads; CREATE POLICY counted ON {LETTERS} USING (nextval('reads') > 0);
+         ALTER TABLE {LETTERS} ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY"
+    );
+    client.batch_execute(&count_reads).await.unwrap();
+    let reads = async || {
+        let row = client.query_one("SELECT last_value FROM reads", &[]).await;
+        row.unwrap().get::<_, i64>(0)
+    };
+    let path = site.directory.join("mz-wasm-sink.toml");
+    let text = std::fs::read_to_string(&path).unwrap();
+    let url = |name: &str| (name == "MATERIALIZE_URL").then(|| site.world.url().to_owned());
+    let config = Config::parse(&text, &path, url).unwrap();
+    let mut counter = Counter::default();
+    let mut count = || block_in_place(|| counter.count(&config, false).unwrap().unwrap().stored);
+
+    // The statistics of the worker's inserts can arrive after the first count.
+    test_wait::until("a count that reads no row", async || {
+        let before = reads().await;
+        assert_eq!(count(), 50);
+        reads().await == before
+    })
+    .await;
+    let delete = format!("DELETE FROM {LETTERS} WHERE id = (SELECT min(id) FROM {LETTERS})");
+    client.batch_execute(&delete).await.unwrap();
+    test_wait::until("a count without that row", async || {
+        // A session publishes its statistics when it ends a statement.
+        reads().await;
+        count() == 49
+    })
+    .await;
 }
