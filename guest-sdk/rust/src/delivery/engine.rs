@@ -7,10 +7,10 @@
 //! without pausing other keys. When only waiting requests are left, the write is *deferred*: it
 //! returns to the host, which can add newer changes to the batch before the next attempt.
 
-use std::collections::{HashMap, HashSet};
-use std::rc::Rc;
+use std::collections::HashMap;
 use std::sync::Arc;
 
+use super::schedule::Schedule;
 use super::transport::total_bytes;
 use super::{Deliverable, EventReader, Outcome, Progress, RetryMode, RowId, Transport, Verdict};
 use crate::backoff::Policy;
@@ -35,8 +35,8 @@ pub struct Job<E> {
 /// When the request of a job starts.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Start {
-    /// From this monotonic time in milliseconds, after all earlier changes of its keys.
-    Due(u64),
+    /// After all earlier changes of its keys.
+    InOrder,
     /// Next, because it has failed.
     Retry { is_throttled: bool },
     /// Next, and no other request starts until it is settled.
@@ -55,9 +55,10 @@ pub struct Delivery<'a, H: Http, T: Transport> {
     can_grow: bool,
     /// The rows that this attempt and earlier attempts have accepted, rejected or skipped.
     pub progress: &'a mut Progress,
+    /// The requests in flight, and the failed or split jobs that start before all others.
     requests: Requests<'a, H, Job<T::Event>, H::Exchange>,
-    /// The ordering keys of the events in flight, each with the position of its last event.
-    busy: HashMap<Rc<str>, u64>,
+    /// The keys in flight, and the jobs that wait in [`RetryMode::PerKey`].
+    schedule: Schedule<T::Event>,
     /// The positions of omitted changes, by the position of the event whose acknowledgement they await.
     omitted: HashMap<u64, Vec<u64>>,
     /// The monotonic time at which the last sleep was due to end. The `now_ms` method never returns
@@ -79,16 +80,9 @@ impl<'a, H: Http + Clock + Log, T: Transport> RequestLoop<'a, H, u64> for Delive
         if !self.requests.has_room() {
             return Ok(None);
         }
-        let mut blocked = HashSet::new();
-        let ready = self.requests.waiting.iter().position(|job| {
-            let keys = job.events.iter().map(Deliverable::ordering_key);
-            let is_free = |key| !self.busy.contains_key(key) && !blocked.contains(key);
-            let is_due = matches!(job.start, Start::Due(due_ms) if due_ms <= *now_ms);
-            let is_ready = is_due && keys.clone().all(is_free);
-            blocked.extend(keys);
-            is_ready
-        });
-        Ok(ready.and_then(|at| self.requests.waiting.remove(at)))
+        let start = Start::InOrder;
+        let ready = self.schedule.pop_ready(*now_ms);
+        Ok(ready.map(|events| Job { events, start }))
     }
 
     fn start(
@@ -98,8 +92,7 @@ impl<'a, H: Http + Clock + Log, T: Transport> RequestLoop<'a, H, u64> for Delive
         let request = self.transport.request(events);
         match request.map(|request| self.host.start(request)) {
             Ok(Ok(exchange)) => {
-                let entry = |event: &T::Event| (event.ordering_key().clone(), event.position());
-                self.busy.extend(events.iter().map(entry));
+                self.schedule.started(events);
                 return Ok(Some((exchange, total_bytes(events))));
             }
             Ok(Err(error)) => self.reject_or_fail(events, error)?,
@@ -160,7 +153,7 @@ impl<'a, H: Http + Clock + Log, T: Transport> Delivery<'a, H, T> {
                     .is_some_and(|committed| committed < info.upper),
             progress,
             requests: Requests::new(host, throttle, usize::MAX),
-            busy: HashMap::new(),
+            schedule: Schedule::new(),
             omitted: HashMap::new(),
             slept_until_ms: 0,
         }
@@ -183,9 +176,9 @@ impl<'a, H: Http + Clock + Log, T: Transport> Delivery<'a, H, T> {
             // request with exactly these events.
             return self.send(events);
         }
-        let start = Start::Due(self.progress.due_ms(&events));
         if self.max_retries().is_some() {
-            self.requests.waiting.push_back(Job { events, start });
+            let due_ms = self.progress.due_ms(&events);
+            self.schedule.push_back(events, due_ms);
             return self.run_while(Self::is_backlogged).map(drop);
         }
         while !self.has_free_slot()
@@ -195,18 +188,14 @@ impl<'a, H: Http + Clock + Log, T: Transport> Delivery<'a, H, T> {
         {
             self.settle_oldest()?;
         }
+        let start = Start::InOrder;
         self.launch(Job { events, start }).map(drop)
     }
 
     fn is_backlogged(&self) -> bool {
-        let waiting = &self.requests.waiting;
-        waiting.len() > MAX_WAITING
-            || (!waiting.is_empty() && !self.has_free_slot())
-            || waiting
-                .iter()
-                .map(|job| total_bytes(&job.events))
-                .sum::<usize>()
-                > MAX_WAITING_BYTES
+        self.schedule.len() > MAX_WAITING
+            || self.schedule.bytes() > MAX_WAITING_BYTES
+            || (!self.schedule.is_empty() && !self.has_free_slot())
     }
 
     fn max_retries(&self) -> Option<u32> {
@@ -217,18 +206,15 @@ impl<'a, H: Http + Clock + Log, T: Transport> Delivery<'a, H, T> {
     }
 
     pub(crate) fn is_busy(&self, ordering_key: &str) -> bool {
-        self.busy.contains_key(ordering_key)
+        self.schedule.is_in_flight(ordering_key)
     }
 
     /// Acknowledges a change that is not sent, once the earlier events of its key are settled, because the host
     /// takes an acknowledgement to cover them. `held` is the last of them that has not reached [`Self::send`].
     pub fn omit(&mut self, ordering_key: &str, position: u64, held: Option<&T::Event>) {
-        let waiting = self.requests.waiting.iter().flat_map(|job| &job.events);
-        let unsent = waiting
-            .filter(|event| **event.ordering_key() == *ordering_key)
-            .chain(held.filter(|event| !self.progress.is_settled(event.id())));
-        let in_flight = self.busy.get(ordering_key).copied();
-        match unsent.map(Deliverable::position).chain(in_flight).max() {
+        let held = held.filter(|event| !self.progress.is_settled(event.id()));
+        let scheduled = self.schedule.last_position(ordering_key);
+        match scheduled.max(held.map(Deliverable::position)) {
             Some(last) => self.omitted.entry(last).or_default().push(position),
             None => self.batch.acknowledge(position, 1),
         }
@@ -246,26 +232,13 @@ impl<'a, H: Http + Clock + Log, T: Transport> Delivery<'a, H, T> {
         self.requests.has_room()
     }
 
-    /// Returns the earliest time after `now_ms` at which a waiting request becomes due.
-    fn next_due_ms(&self, now_ms: u64) -> Option<u64> {
-        let times = self
-            .requests
-            .waiting
-            .iter()
-            .filter_map(|job| match job.start {
-                Start::Due(due_ms) if due_ms > now_ms => Some(due_ms),
-                _ => None,
-            });
-        times.min()
-    }
-
     /// Waits for all outstanding requests. If only delayed retries remain and the host can add
     /// newer changes to the batch, returns a retryable error instead of sleeping. That error defers
     /// the write until the next retry is due.
     pub fn finish(mut self) -> Result {
         let now_ms = self.run_while(|delivery| !delivery.is_idle())?;
         if self.can_grow
-            && let Some(due_ms) = self.next_due_ms(now_ms)
+            && let Some(due_ms) = self.schedule.next_due_ms(now_ms)
         {
             self.progress.is_deferred = true;
             let failure = Failure::new("mz-deferred", "events are waiting for their next retry");
@@ -273,7 +246,7 @@ impl<'a, H: Http + Clock + Log, T: Transport> Delivery<'a, H, T> {
                 failure.retry_after_ms(Some((due_ms - now_ms) as u32)),
             ));
         }
-        self.run_while(|delivery| !delivery.is_idle() || !delivery.requests.waiting.is_empty())
+        self.run_while(|delivery| !delivery.is_idle() || !delivery.schedule.is_empty())
             .map(drop)
     }
 
@@ -288,7 +261,7 @@ impl<'a, H: Http + Clock + Log, T: Transport> Delivery<'a, H, T> {
             }
             if !self.is_idle() {
                 self.settle_oldest()?;
-            } else if let Some(due_ms) = self.next_due_ms(now_ms) {
+            } else if let Some(due_ms) = self.schedule.next_due_ms(now_ms) {
                 self.host.sleep_ms((due_ms - now_ms) as u32);
                 self.slept_until_ms = due_ms;
             }
@@ -338,8 +311,7 @@ impl<'a, H: Http + Clock + Log, T: Transport> Delivery<'a, H, T> {
             if let Some(request) = awaited.take() {
                 self.receive(request, &mut 0)?;
             }
-            let is_next = |job: &mut Job<_>| !matches!(job.start, Start::Due(_));
-            let Some(mut job) = self.requests.waiting.pop_front_if(is_next) else {
+            let Some(mut job) = self.requests.waiting.pop_front() else {
                 return Ok(());
             };
             // Retrying throttled requests one at a time would leave part of the rate limit unused.
@@ -369,9 +341,7 @@ impl<'a, H: Http + Clock + Log, T: Transport> Delivery<'a, H, T> {
         events: Vec<T::Event>,
         exchange: H::Exchange,
     ) -> Result<Unsettled<T::Event>> {
-        for event in &events {
-            self.busy.remove(event.ordering_key());
-        }
+        self.schedule.ended(&events);
         let response = match exchange.wait() {
             Ok(response) => response,
             Err(HttpError::NotSent(why)) => {
@@ -397,11 +367,13 @@ impl<'a, H: Http + Clock + Log, T: Transport> Delivery<'a, H, T> {
                 };
             }
         };
-        let start = self
-            .max_retries()
-            .map_or(Start::Exclusive, |_| Start::Due(0));
         for events in parts.into_iter().rev() {
-            self.requests.waiting.push_front(Job { events, start });
+            if self.max_retries().is_some() {
+                self.schedule.push_front(events, 0);
+            } else {
+                let start = Start::Exclusive;
+                self.requests.waiting.push_front(Job { events, start });
+            }
         }
         Ok(None)
     }
@@ -483,7 +455,6 @@ impl<'a, H: Http + Clock + Log, T: Transport> Delivery<'a, H, T> {
     fn requeue(&mut self, events: Vec<T::Event>, pause_ms: u32) {
         let due_ms = self.now_ms() + u64::from(pause_ms);
         self.progress.set_due_ms(&events, due_ms);
-        let start = Start::Due(due_ms);
-        self.requests.waiting.push_front(Job { events, start });
+        self.schedule.push_front(events, due_ms);
     }
 }

@@ -9,6 +9,7 @@
 mod engine;
 mod progress;
 mod reader;
+mod schedule;
 mod transport;
 
 pub use engine::Delivery;

@@ -2,6 +2,7 @@
 
 mod chunk;
 mod columns;
+mod delivery;
 mod documents;
 mod embeddings;
 mod events;
