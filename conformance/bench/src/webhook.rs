@@ -1,10 +1,10 @@
 //! Compares the webhook sink with programs that only send requests. All send one event in each
 //! request to the same server, which only counts them.
 //!
-//! | beside | aim |
-//! | --- | --- |
-//! | a loop in Rust | 0.65 of it |
-//! | `aiohttp` and `orjson` in Python | as fast |
+//! | beside | aim | aim with a Liquid body |
+//! | --- | --- | --- |
+//! | a loop in Rust | 0.75 of it | 0.6 of it |
+//! | `aiohttp` and `orjson` in Python | as fast | as fast |
 //!
 //! The sink also reads the rows from the simulated Materialize in the measured time, and computes the
 //! keys of each change.
@@ -24,6 +24,10 @@ use crate::contender::OBJECT;
 use crate::process::Process;
 use crate::program::{Entrant, Lineup};
 use crate::spread::Spread;
+
+/// A template with variables, columns, a filter, a condition and the whole row. Its output is about as long
+/// as the default event.
+const LIQUID_BODY: &str = r#"{"view":{{ view }},"op":{{ op }},"timestamp":{{ timestamp }},"idempotency_key":{{ idempotency_key }},"text":"Item {{ row.id }} is {{ row.name | upcase }}","id":{{ row.id }},"price":{{ row.price }},"flag":{% if row.flag %}"yes"{% else %}"no"{% endif %},"row":{{ row }}}"#;
 
 /// Where things are, and how much to measure.
 #[derive(clap::Args)]
@@ -64,6 +68,19 @@ const BASELINES: [(Baseline, &str); 2] = [
     (Baseline::Python, "aiohttp and orjson in Python"),
 ];
 
+/// A program, and the body template that it renders if it is a sink.
+struct Case<'a> {
+    entrant: Entrant<'a, Baseline>,
+    body: Option<&'static str>,
+}
+
+impl Case<'_> {
+    fn name(&self) -> String {
+        let suffix = self.body.map_or("", |_| ", Liquid body");
+        format!("{}{suffix}", self.entrant.name())
+    }
+}
+
 #[derive(Clone, Copy)]
 struct Run {
     seconds: f64,
@@ -76,22 +93,28 @@ pub async fn measure(arguments: &Arguments) -> anyhow::Result<()> {
     let programs = arguments
         .lineup
         .programs(arguments.built.program(), "webhook");
-    let entrants = Entrant::all(&programs, BASELINES);
+    let case = |body| move |entrant| Case { entrant, body };
+    let with_body = Entrant::all(&programs, []).into_iter();
+    let mut cases: Vec<_> = Entrant::all(&programs, BASELINES)
+        .into_iter()
+        .map(case(None))
+        .collect();
+    cases.extend(with_body.map(case(Some(LIQUID_BODY))));
     for &in_flight in &arguments.in_flight {
-        let run = async |entrant: &Entrant<'_, _>| arguments.run(entrant, in_flight).await;
-        let runs = arguments.lineup.take_turns(&entrants, run).await?;
+        let run = async |case: &Case<'_>| arguments.run(case, in_flight).await;
+        let runs = arguments.lineup.take_turns(&cases, run).await?;
         println!(
-            "{:<32} {:>22} {:>29} {:>17}",
+            "{:<40} {:>22} {:>32} {:>17}",
             format!("{in_flight} in flight"),
             "requests/s",
-            "of the Rust loop (aim 0.65)",
+            "of the Rust loop (aim 0.75; 0.6)",
             "CPU µs / event"
         );
         let rate = |run: &Run| arguments.events as f64 / run.seconds;
-        for (entrant, own) in entrants.iter().zip(&runs) {
+        for (case, own) in cases.iter().zip(&runs) {
             println!(
-                "{:<32} {:22} {:29.2} {:17}",
-                entrant.name(),
+                "{:<40} {:22} {:32.2} {:17}",
+                case.name(),
                 Spread::of(own, rate),
                 Spread::of_ratio(own, &runs[programs.len()], rate),
                 Spread::of(own, |run| run.cpu),
@@ -103,19 +126,21 @@ pub async fn measure(arguments: &Arguments) -> anyhow::Result<()> {
 
 impl Arguments {
     /// Measures from the first event to the last one.
-    async fn run(&self, entrant: &Entrant<'_, Baseline>, in_flight: usize) -> anyhow::Result<Run> {
+    async fn run(&self, case: &Case<'_>, in_flight: usize) -> anyhow::Result<Run> {
         let endpoint = BlindStore::slow(Duration::from_millis(self.answer_ms)).await?;
         let url = endpoint.url();
         let events = self.events;
         let folder = tempfile::tempdir()?;
         let mut materialize = None;
-        let mut process = match entrant {
+        let mut process = match &case.entrant {
             Entrant::Sink(program) => {
                 let mut server = Command::new(self.built.binaries.join("materialize-sim"));
                 let server = Process::server(server.args(["--bench", &events.to_string()]))?;
                 let (_, source) = materialize.insert(server);
                 let config = folder.path().join("bench.toml");
-                std::fs::write(&config, configuration(source, url, in_flight))?;
+                let mut text = configuration(source, url, in_flight);
+                text.extend(case.body.map(|body| format!("body = {}\n", json!(body))));
+                std::fs::write(&config, text)?;
                 Process::start(&mut program.run(&config))?
             }
             Entrant::Baseline(Baseline::Rust, _) => Process::start(
@@ -158,7 +183,7 @@ impl Arguments {
     }
 }
 
-/// The configuration of a run.
+/// The configuration of a run, which ends with the table `[sink]`.
 pub fn configuration(materialize_url: &str, url: &str, in_flight: usize) -> String {
     format!(
         "version = 2\nsink_id = \"bench\"\n[materialize]\nurl = {source}\n[source]\nobject = \"{OBJECT}\"\nkey = [\"id\"]\n\
@@ -181,9 +206,9 @@ pub async fn send(requests: Requests) -> anyhow::Result<()> {
     let key = "0".repeat(64);
     let senders = (0..in_flight).map(|_| {
         let client = client.clone();
-let next = next.clone();
-let url = url.clone();
-let key = key.clone();
+        let next = next.clone();
+        let url = url.clone();
+        let key = key.clone();
         tokio::spawn(async move {
             loop {
                 let id = next.fetch_add(1, Ordering::Relaxed);
