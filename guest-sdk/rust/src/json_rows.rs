@@ -3,13 +3,17 @@
 use std::fmt;
 use std::ops::Deref;
 
-use serde::de::{Deserializer, IgnoredAny, MapAccess, Visitor};
+use serde::de::{Deserializer, Visitor};
 use serde::{Deserialize, de};
 use serde_json::value::RawValue;
 
 use crate::chunk::Op;
 use crate::error::PullError;
+use crate::json_text::{members, plain_string, push_quoted};
 use crate::view::View;
+
+/// Enough bytes for most keys, such as a UUID.
+const KEY_CAPACITY: usize = 48;
 
 /// One row of [`Batch::next_json`](crate::Batch::next_json). Its values keep the exact text that
 /// the host wrote.
@@ -112,10 +116,20 @@ impl JsonRow<'_> {
     /// Returns [`PullError::Malformed`] if the row lacks a key column.
     pub fn key(&self, view: &View) -> Result<String, PullError> {
         let malformed = || PullError::Malformed("a row lacks a column of its view's key".into());
-        let values: Values = serde_json::from_str(self.row.get()).map_err(|_| malformed())?;
-        let key = view.key.iter().map(|&column| text(values.0.get(column)?));
-        let key: Option<Vec<Option<String>>> = key.collect();
-        serde_json::to_string(&key.ok_or_else(malformed)?).map_err(|_| malformed())
+        let count = view.key.iter().max().map_or(0, |last| last + 1);
+        let members = members(self.row.get()).ok_or_else(malformed)?;
+        let values: Vec<_> = members.take(count).map(|(_, value)| value).collect();
+        let mut key = String::with_capacity(KEY_CAPACITY);
+        key.push('[');
+        for (index, &column) in view.key.iter().enumerate() {
+            if index > 0 {
+                key.push(',');
+            }
+            let value = values.get(column).ok_or_else(malformed)?;
+            push_text_form(value, &mut key).ok_or_else(malformed)?;
+        }
+        key.push(']');
+        Ok(key)
     }
 
     /// Returns a digest that is the same each time this change is delivered, and in every
@@ -172,31 +186,68 @@ impl TypedRow<'_> {
         view: &View,
         is_snapshot: bool,
     ) -> Result<String, PullError> {
-        let kind = if is_snapshot { "snapshot" } else { "change" };
-        let quoted = |text| serde_json::to_string::<str>(text).unwrap_or_default();
-        let sink = quoted(sink_id);
-        let name = quoted(&view.name);
-        let time = self.timestamp;
         let key = self.key(view)?;
-        let ordinal = self.ordinal;
-        let text = format!(r#"["{kind}",{sink},{name},"{time}",{key},{ordinal}]"#);
-        Ok(crate::convergent::digest(&text))
+        Ok(IdempotencyKeys::new(sink_id, view).derive(self, &key, is_snapshot))
     }
 }
 
-/// Converts a JSON value to Materialize's own text form. Returns `Some(None)` for NULL, and `None`
-/// for an invalid string.
-fn text(value: &RawValue) -> Option<Option<String>> {
-    Some(match value.get() {
-        "null" => None,
-        "true" => Some("t".into()),
-        "false" => Some("f".into()),
+/// Derives the keys of [`JsonRow::idempotency_key`] for many rows of one view.
+pub struct IdempotencyKeys {
+    /// The sink's id and the view's name as JSON strings, with a comma between them.
+    names: String,
+}
+
+impl IdempotencyKeys {
+    /// Encodes the inputs that all rows of `view` share.
+    pub fn new(sink_id: &str, view: &View) -> Self {
+        let mut names = String::new();
+        push_quoted(sink_id, &mut names);
+        names.push(',');
+        push_quoted(&view.name, &mut names);
+        Self { names }
+    }
+
+    /// Returns the idempotency key of a row. `key` is the result of [`TypedRow::key`].
+    pub fn derive(&self, row: &JsonRow, key: &str, is_snapshot: bool) -> String {
+        let start = if is_snapshot {
+            r#"["snapshot","#
+        } else {
+            r#"["change","#
+        };
+        let mut time = itoa::Buffer::new();
+        let time = time.format(row.timestamp);
+        let mut ordinal = itoa::Buffer::new();
+        let ordinal = ordinal.format(row.ordinal);
+        let parts = [
+            start,
+            &self.names,
+            ",\"",
+            time,
+            "\",",
+            key,
+            ",",
+            ordinal,
+            "]",
+        ];
+        crate::convergent::digest(&parts.concat())
+    }
+}
+
+/// Appends a JSON value's text form in Materialize, as a JSON string or `null`. Returns `None` for an
+/// invalid string.
+fn push_text_form(json: &str, out: &mut String) -> Option<()> {
+    match json {
+        "null" => out.push_str(json),
+        "true" => push_quoted("t", out),
+        "false" => push_quoted("f", out),
         // The host writes negative zero as `-0.0`, because some JSON parsers would drop the sign of
         // `-0`.
-        "-0.0" => Some("-0".into()),
-        text if text.starts_with('"') => Some(serde_json::from_str(text).ok()?),
-        number => Some(number.into()),
-    })
+        "-0.0" => push_quoted("-0", out),
+        _ if plain_string(json).is_some() => out.push_str(json),
+        _ if json.starts_with('"') => push_quoted(&serde_json::from_str::<String>(json).ok()?, out),
+        number => push_quoted(number, out),
+    }
+    Some(())
 }
 
 // Written by hand so that row values never reach a log.
@@ -206,45 +257,26 @@ impl fmt::Debug for JsonRow<'_> {
     }
 }
 
-/// The values of a JSON object, in document order and without their names.
-struct Values<'a>(Vec<&'a RawValue>);
-
-impl<'de> Deserialize<'de> for Values<'de> {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct Object;
-
-        impl<'de> Visitor<'de> for Object {
-            type Value = Values<'de>;
-
-            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("an object")
-            }
-
-            fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
-                let mut values = Vec::new();
-                while let Some((IgnoredAny, value)) = map.next_entry()? {
-                    values.push(value);
-                }
-                Ok(Values(values))
-            }
-        }
-
-        deserializer.deserialize_map(Object)
-    }
-}
-
 /// Deserializes a `u64` from a JSON number or string. The host writes numbers above 2^53 as
 /// strings.
 fn exact<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u64, D::Error> {
-    #[derive(Deserialize)]
-    #[serde(untagged)]
-    enum Number<'a> {
-        Plain(u64),
-        Text(&'a str),
+    struct Exact;
+
+    impl Visitor<'_> for Exact {
+        type Value = u64;
+
+        fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+            f.write_str("an unsigned integer")
+        }
+
+        fn visit_u64<E>(self, number: u64) -> Result<u64, E> {
+            Ok(number)
+        }
+
+        fn visit_str<E: de::Error>(self, text: &str) -> Result<u64, E> {
+            text.parse().map_err(E::custom)
+        }
     }
 
-    match Number::deserialize(deserializer)? {
-        Number::Plain(number) => Ok(number),
-        Number::Text(text) => text.parse().map_err(de::Error::custom),
-    }
+    deserializer.deserialize_any(Exact)
 }

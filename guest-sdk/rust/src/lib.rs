@@ -98,6 +98,8 @@ mod http_types;
 pub mod json;
 mod json_rows;
 #[doc(hidden)]
+pub mod json_text;
+#[doc(hidden)]
 pub mod mistyped;
 pub mod nested;
 mod panics;

@@ -149,8 +149,9 @@ pub fn escape_marks(word: &[u8; 8]) -> u64 {
     below(word, b' ') | below(word ^ each(b'"'), 1) | below(word ^ each(b'\\'), 1)
 }
 
-/// Checks words instead of bytes, because the loops of a sink that is optimised for size are not vectorised.
-fn needs_escapes(text: &[u8]) -> bool {
+/// Returns whether the text has a quote, a backslash or a control character. Checks words instead of bytes,
+/// because the loops of a sink that is optimised for size are not vectorised.
+pub fn needs_escapes(text: &[u8]) -> bool {
     let Some(last) = text.last_chunk() else {
         return text
             .iter()

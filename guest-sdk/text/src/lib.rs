@@ -21,7 +21,7 @@ pub use {
         civil_from_days, days_from_civil, parse_iso_date, parse_iso_timestamp, write_iso_date,
         write_iso_timestamp,
     },
-    json::{append, escape_marks, write_json_string},
+    json::{append, escape_marks, needs_escapes, write_json_string},
     scalar::{parse_base64, write_base64},
     types::catalog_name,
 };

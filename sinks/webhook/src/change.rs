@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::ops::Deref;
 use std::rc::Rc;
 
-use mz_sink_guest::convergent::digest;
 use mz_sink_guest::delivery::{EventReader, RowId};
 use mz_sink_guest::event_format::{self, EventFormat};
 use mz_sink_guest::events::{Kind, Transition};
@@ -12,12 +11,13 @@ use mz_sink_guest::text::Type;
 use mz_sink_guest::{Column, ColumnType, Op, Result, TypedRow, View};
 use serde_json::value::RawValue;
 
-use crate::js_date::DateTime;
-use crate::liquid::{Object, Value, quoted};
+use crate::layout::Layout;
+use crate::liquid::{Object, Value};
 
 /// A change as all event sinks see it, with what only this sink needs.
 pub(crate) struct Change<'a> {
     inner: event_format::Change<'a>,
+    layout: Rc<Layout>,
     pub id: RowId,
     /// Whether `snapshot = "ignore"` or `when` omits the change.
     pub is_ignored: bool,
@@ -36,14 +36,19 @@ impl<'a> Deref for Change<'a> {
 }
 
 impl<'a> Change<'a> {
-    /// The keys are pinned by `conformance/fixtures/vectors/keys.json`.
-    pub fn new(row: &TypedRow, id: RowId, sink_id: &str, reader: &EventReader<'a>) -> Result<Self> {
+    /// `layouts` has one entry for each view. The keys are pinned by
+    /// `conformance/fixtures/vectors/keys.json`.
+    pub fn new(
+        row: &TypedRow,
+        id: RowId,
+        layouts: &[Rc<Layout>],
+        reader: &EventReader<'a>,
+    ) -> Result<Self> {
         let (view, state) = reader.view(row)?;
-        let sink = quoted(sink_id);
-        let name = quoted(&view.name);
+        let layout = layouts[row.view].clone();
         let key = row.key(view)?;
-        let correlation_key = digest(&format!("[{sink},{name},{key}]")).into();
-        let idempotency_key = row.idempotency_key(sink_id, view, state.is_snapshot)?;
+        let correlation_key = layout.correlation_key(&key);
+        let idempotency_key = layout.idempotency_key(row, &key, state.is_snapshot);
         let inner = reader.change_with_keys(row, key, idempotency_key)?;
         let json = match &inner.transition {
             Some(transition) => transition.row.clone(),
@@ -51,6 +56,7 @@ impl<'a> Change<'a> {
         };
         Ok(Self {
             inner,
+            layout,
             id,
             is_ignored: state.is_ignored,
             correlation_key,
@@ -76,6 +82,7 @@ impl<'a> Change<'a> {
                 key: key.collect::<Value>().json(""),
                 transition: None,
             },
+            layout: Layout::new("", view).into(),
             id: (0, 0),
             is_ignored: false,
             correlation_key: "0".repeat(64).into(),
@@ -106,82 +113,76 @@ impl<'a> Change<'a> {
     }
 
     pub fn default_event(&self) -> String {
-        let Some(transition) = &self.transition else {
-            return self.event_with(&format!(r#""row":{}"#, self.json));
+        if let Some(envelope) = self.envelope() {
+            return envelope;
+        }
+        let resync = if self.is_resync {
+            r#""resync":true,"#
+        } else {
+            ""
         };
-        self.envelope().unwrap_or_else(|| {
-            let members = self.members(transition);
-            self.event_with(&format!(r#""row":{},{members}"#, self.json))
-        })
-    }
-
-    /// The default event, which ends with these members.
-    fn event_with(&self, members: &str) -> String {
-        format!(
-            r#"{{"view":{},"op":"{}","timestamp":"{}","count":{},{}"idempotency_key":"{}","correlation_key":"{}",{members}}}"#,
-            quoted(&self.view.name),
+        let previous = (self.transition.as_ref()).map(|transition| self.members(transition));
+        [
+            r#"{"view":"#,
+            &self.layout.quoted_name,
+            r#","op":""#,
             self.op.name(),
-            self.iso_timestamp(),
-            self.count,
-            if self.is_resync {
-                r#""resync":true,"#
-            } else {
-                ""
-            },
-            self.idempotency_key,
-            self.correlation_key,
-        )
+            r#"","timestamp":""#,
+            &self.layout.iso_timestamp(self.timestamp),
+            r#"","count":"#,
+            itoa::Buffer::new().format(self.count),
+            ",",
+            resync,
+            r#""idempotency_key":""#,
+            &self.idempotency_key,
+            r#"","correlation_key":""#,
+            &self.correlation_key,
+            r#"","row":"#,
+            &self.json,
+            if previous.is_some() { "," } else { "" },
+            previous.as_deref().unwrap_or_default(),
+            "}",
+        ]
+        .concat()
     }
 
     /// The variables of a body, which have the names of the default event.
     pub fn variables(&self, row: &Rc<Object>) -> Object {
-        let rows = self.transition.iter().flat_map(|transition| {
-            let before = transition
-                .before
-                .as_ref()
-                .and_then(|before| self.object(before));
-            let after = (self.op == Op::Put).then(|| row.clone());
-            [("before", before), ("after", after)]
-                .map(|(name, row)| (name, row.map_or(Value::Null, Value::Object)))
-        });
-        Object::new(self.head_fields(row).chain(rows))
+        let common = self.common_values(row).into_iter();
+        let Some(transition) = &self.transition else {
+            return self.layout.variables(common);
+        };
+        let before = (transition.before.as_ref()).and_then(|before| self.layout.row(before));
+        let after = (self.op == Op::Put).then(|| row.clone());
+        let rows = [before, after].map(|row| row.map_or(Value::Null, Value::Object));
+        let values = common.chain(kind_and_changed(transition)).chain(rows);
+        self.layout.variables(values)
     }
 
     /// The variables of a URL or a header. The guards of URLs watch only `row`, so there is no other row.
     pub fn head_variables(&self, row: &Rc<Object>) -> Object {
-        Object::new(self.head_fields(row))
+        let common = self.common_values(row).into_iter();
+        let of_previous = self.transition.iter().flat_map(kind_and_changed);
+        self.layout.variables(common.chain(of_previous))
     }
 
-    fn head_fields(&self, row: &Rc<Object>) -> impl Iterator<Item = (&'static str, Value)> {
-        let variables = [
-            ("view", self.view.name.as_str().into()),
-            ("op", self.op.name().into()),
-            ("timestamp", self.iso_timestamp().into()),
-            ("count", Value::Plain(self.count as f64)),
-            ("resync", Value::Bool(self.is_resync)),
-            ("idempotency_key", self.idempotency_key.as_str().into()),
-            (
-                "correlation_key",
-                Value::String(self.correlation_key.clone()),
-            ),
-            ("row", Value::Object(row.clone())),
-        ];
-        let of_previous = self.transition.iter().flat_map(|transition| {
-            let changed = transition.changed.as_ref().map(|names| {
-                let names: Vec<Value> = names.iter().map(|name| name.as_str().into()).collect();
-                Value::Array(names.into())
-            });
-            [
-                ("kind", transition.kind.as_str().into()),
-                ("changed", changed.unwrap_or(Value::Null)),
-            ]
-        });
-        variables.into_iter().chain(of_previous)
+    /// The values of the variables that every event format has.
+    fn common_values(&self, row: &Rc<Object>) -> [Value; 8] {
+        [
+            Value::String(self.layout.name.clone()),
+            self.op.name().into(),
+            Value::String(self.layout.iso_timestamp(self.timestamp)),
+            Value::Plain(self.count as f64),
+            Value::Bool(self.is_resync),
+            self.idempotency_key.as_str().into(),
+            Value::String(self.correlation_key.clone()),
+            Value::Object(row.clone()),
+        ]
     }
 
     /// `None` if the JSON does not have a value for each column.
     pub fn row(&self) -> Option<Rc<Object>> {
-        self.object(&self.json)
+        self.layout.row(&self.json)
     }
 
     /// The row for a URL or a header. Its key names a resource, which must be the same in both forms.
@@ -196,37 +197,22 @@ impl<'a> Change<'a> {
         let typed = columns.zip(values).filter(|(column, _)| is_typed(*column));
         let key: BTreeMap<_, _> = typed.map(|(column, text)| (&*column.name, text)).collect();
         let fields = row.iter().map(|(name, value)| match key.get(name) {
-            Some(text) => Some((name, Value::from_json(text, &Type::Other)?)),
+            Some(text) => Some((name, Value::from_json(text.get(), &Type::Other)?)),
             None => Some((name, value.clone())),
         });
         Some(Object::new(fields.collect::<Option<Vec<_>>>()?).into())
     }
-
-    fn object(&self, json: &str) -> Option<Rc<Object>> {
-        let values: BTreeMap<String, &RawValue> = serde_json::from_str(json).ok()?;
-        let fields = self.view.columns.iter().map(|column| {
-            let value = Value::from_json(values.get(&column.name)?, &json_type(self.view, column))?;
-            Some((column.name.as_str(), value))
-        });
-        Some(Object::new(fields.collect::<Option<Vec<_>>>()?).into())
-    }
-
-    fn iso_timestamp(&self) -> String {
-        DateTime::new(self.timestamp as f64)
-            .map_or_else(|| self.timestamp.to_string(), |date| date.to_string())
-    }
 }
 
-/// A column's type, as far as it concerns the numbers in its JSON.
-fn json_type(view: &View, column: &Column) -> Type {
-    match &column.ty {
-        ColumnType::Other(_) => view.value_type(column).unwrap_or(Type::Other),
-        ColumnType::Json => Type::Json,
-        ColumnType::Numeric(_) => Type::Numeric,
-        ColumnType::Float32 | ColumnType::Float64 => Type::Float64,
-        ty if ty.is_integer() => Type::Int64,
-        _ => Type::Other,
-    }
+fn kind_and_changed(transition: &Transition) -> [Value; 2] {
+    let changed = transition.changed.as_ref().map(|names| {
+        let names = names.iter().map(|name| name.as_str().into());
+        names.collect()
+    });
+    [
+        transition.kind.as_str().into(),
+        changed.unwrap_or(Value::Null),
+    ]
 }
 
 pub(crate) fn key_names(view: &View) -> Vec<&str> {

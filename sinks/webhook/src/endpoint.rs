@@ -1,5 +1,6 @@
 //! Turns changes into events, and events into requests.
 
+use std::borrow::Cow;
 use std::cell::OnceCell;
 use std::rc::Rc;
 
@@ -236,18 +237,23 @@ impl Endpoint {
         key: &str,
         clock: &dyn Clock,
     ) -> Result<Request, Failure> {
-        let mut request = self.head(&events[0].change, clock)?;
-        request
-            .headers
-            .splice(..0, KEY_HEADERS.map(|name| (name.into(), key.into())));
+        let head = self.head(&events[0].change, clock)?;
+        let key_headers = KEY_HEADERS
+            .into_iter()
+            .map(|name| (name.into(), key.into()));
         let texts = events.iter().map(|event| event.text.as_str());
         let body = match self.batch_format {
-            None => texts.collect(),
+            None => events[0].text.clone(),
             Some(Format::Json) => format!("[{}]", texts.collect::<Vec<_>>().join(",")),
             Some(Format::Ndjson) => texts.map(json_line).collect(),
         };
-        request.body = body.into_bytes();
-        Ok(request)
+        Ok(Request {
+            method: head.method.clone(),
+            url: head.url.clone(),
+            headers: key_headers.chain(head.headers.iter().cloned()).collect(),
+            body: body.into_bytes(),
+            timeout_ms: None,
+        })
     }
 
     /// Whether the URL and the headers are the same for all rows.
@@ -286,9 +292,9 @@ impl Endpoint {
         }
     }
 
-    fn head(&self, change: &Change, clock: &dyn Clock) -> Result<Request, Failure> {
+    fn head(&self, change: &Change, clock: &dyn Clock) -> Result<Cow<'_, Request>, Failure> {
         if let Some(head) = self.constant_head.get() {
-            return Ok(head.clone());
+            return Ok(Cow::Borrowed(head));
         }
         let row = if self.head_uses_rows() {
             let row = change.row().and_then(|row| change.with_text_key(&row));
@@ -323,9 +329,9 @@ impl Endpoint {
             return Err(Failure::new("too-large", message));
         }
         if self.is_constant() {
-            self.constant_head.get_or_init(|| request.clone());
+            return Ok(Cow::Borrowed(self.constant_head.get_or_init(|| request)));
         }
-        Ok(request)
+        Ok(Cow::Owned(request))
     }
 
     /// The URL, unless the row's values make it name another resource. The `identifying` columns must

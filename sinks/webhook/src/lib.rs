@@ -14,6 +14,7 @@ mod config;
 mod endpoint;
 mod group;
 mod js_date;
+mod layout;
 mod liquid;
 mod responses;
 mod sink;

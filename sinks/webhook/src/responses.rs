@@ -45,6 +45,9 @@ pub(crate) fn action(config: &Config, status: u16, op: Op) -> Action {
         404 | 500..=599 => Action::Retry,
         _ => Action::Stop,
     };
+    if config.statuses.is_empty() && config.delete.is_none() {
+        return specific.unwrap_or(fallback);
+    }
     // A gateway that cannot reach the endpoint says nothing about a change.
     let of_class = || {
         configured(config, &format!("{}xx", status / 100), op)

@@ -1,5 +1,7 @@
 //! Opens the sink, and passes each batch from changes to requests.
 
+use std::rc::Rc;
+
 use mz_sink_guest::delivery::{Delivery, EventReader, Progress};
 use mz_sink_guest::event_format::EventFormat;
 use mz_sink_guest::{
@@ -10,6 +12,7 @@ use crate::change::Change;
 use crate::config::{Config, DeleteOverrides, RequestPer, Selection};
 use crate::endpoint::{Endpoint, Event};
 use crate::group::{Grouper, WINDOW_BYTES, last_of_each_key};
+use crate::layout::Layout;
 use crate::responses;
 use crate::transport::WebhookTransport;
 use crate::when::When;
@@ -22,6 +25,8 @@ const PULL_BYTES: u32 = 64 << 10;
 pub struct Webhook<H> {
     host: H,
     context: Context<Config>,
+    /// One for each view.
+    layouts: Vec<Rc<Layout>>,
     endpoint: Endpoint,
     /// Present if `[sink.delete]` is.
     delete_endpoint: Option<Endpoint>,
@@ -75,8 +80,10 @@ impl<H: Http + Clock + Log> Sink for Webhook<H> {
             let fields = [("mz:requested-rejections", requested.as_str())];
             host.log(Level::Debug, "refused events become dead letters", &fields);
         }
+        let layout = |view| Rc::new(Layout::new(&context.sink_id, view));
         let sink = Self {
             host,
+            layouts: context.views.iter().map(layout).collect(),
             context,
             endpoint,
             delete_endpoint,
@@ -105,14 +112,15 @@ impl<H: Http + Clock + Log> Sink for Webhook<H> {
         let mut delivery = Delivery::new(&self.host, transport, batch, &reader, &mut self.progress);
         let mut grouper = Grouper::default();
         while let Some(rows) = delivery.batch.next_json(pull_bytes)? {
-            let mut changes = Vec::new();
-            for row in typed_rows(&rows)? {
+            let rows = typed_rows(&rows)?;
+            let mut changes = Vec::with_capacity(rows.len());
+            for row in rows {
                 let id = reader.next_id(&row)?;
                 // Settled events still determine which others share a request.
                 if config.request_per != RequestPer::Batch && delivery.progress.is_settled(id) {
                     continue;
                 }
-                let mut change = Change::new(&row, id, &self.context.sink_id, &reader)?;
+                let mut change = Change::new(&row, id, &self.layouts, &reader)?;
                 if let Some(when) = self.when.as_ref()
                     && !is_ignored(&change)
                 {

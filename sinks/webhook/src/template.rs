@@ -1,7 +1,9 @@
 //! Templates for URLs, headers and bodies. Each value is escaped for where it goes.
 
 use std::borrow::Cow;
+use std::cell::Cell;
 
+use mz_sink_guest::text::needs_escapes;
 use mz_sink_guest::{Clock, Error, Failure, Result};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 
@@ -10,6 +12,9 @@ use crate::url::{COMPONENT, RenderedUrl};
 
 /// Braces are escaped so that no row can name a secret.
 const NOT_IN_HEADER: &AsciiSet = &CONTROLS.add(b'%').add(b'{').add(b'}');
+
+/// The most bytes that are reserved for an output in advance, so that a large one does not inflate the next.
+const MAX_RESERVED_BYTES: usize = 2 << 10;
 
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Escaping {
@@ -30,6 +35,8 @@ pub(crate) struct Template {
     nodes: Vec<Node>,
     escaping: Escaping,
     is_typed: bool,
+    /// The length of the last output, which predicts that of the next.
+    last_bytes: Cell<usize>,
 }
 
 impl Template {
@@ -77,6 +84,7 @@ impl Template {
             nodes,
             escaping,
             is_typed,
+            last_bytes: Cell::new(0),
         })
     }
 
@@ -120,11 +128,18 @@ impl Template {
     ) -> Result<RenderedUrl, Failure> {
         let rendered = liquid::render(&self.nodes, variables, clock, self.is_typed)
             .map_err(|_| self.rejection())?;
-        let escape = |value: &Value| (!value.is_nil()).then(|| self.escape(value, false));
+        let escape = |value: &Value| {
+            (!value.is_nil()).then(|| {
+                let mut escaped = String::new();
+                self.push_escaped(value, false, &mut escaped);
+                escaped
+            })
+        };
+        let values = rendered.parts().filter_map(|(_, value)| value);
         Ok(RenderedUrl {
             url: self.join(&rendered),
-            values: rendered.values.iter().map(escape).collect(),
-            texts: rendered.texts,
+            values: values.map(escape).collect(),
+            texts: rendered.parts().map(|(text, _)| text.into()).collect(),
         })
     }
 
@@ -138,36 +153,43 @@ impl Template {
     }
 
     fn join(&self, rendered: &Rendered) -> String {
-        let mut output = String::new();
+        let expected_bytes = self.last_bytes.get().min(MAX_RESERVED_BYTES);
+        let mut output = String::with_capacity(expected_bytes + expected_bytes / 8);
         let mut in_string = false;
-        for (index, text) in rendered.texts.iter().enumerate() {
+        for (text, value) in rendered.parts() {
             output.push_str(text);
-            if let Some(value) = rendered.values.get(index) {
+            if let Some(value) = value {
                 in_string ^= has_odd_quotes(text);
-                output.push_str(&self.escape(value, in_string));
+                self.push_escaped(value, in_string, &mut output);
             }
         }
+        self.last_bytes.set(output.len());
         output
     }
 
-    fn escape(&self, value: &Value, in_string: bool) -> String {
+    fn push_escaped(&self, value: &Value, in_string: bool, out: &mut String) {
         match (self.escaping, value) {
-            (Escaping::None, _) | (Escaping::Url, Value::Raw(_)) => text_of(value).into(),
-            (Escaping::Url, _) => utf8_percent_encode(&text_of(value), COMPONENT).to_string(),
+            (Escaping::None, _) | (Escaping::Url, Value::Raw(_)) => out.push_str(&text_of(value)),
+            (Escaping::Url, _) => out.extend(utf8_percent_encode(&text_of(value), COMPONENT)),
             (Escaping::Header, _) => {
-                utf8_percent_encode(&text_of(value), NOT_IN_HEADER).to_string()
+                out.extend(utf8_percent_encode(&text_of(value), NOT_IN_HEADER))
             }
             (Escaping::Json, _) if in_string => {
-                let string = quoted(&text_of(value));
-                string[1..string.len() - 1].into()
+                let text = text_of(value);
+                if needs_escapes(text.as_bytes()) {
+                    let string = quoted(&text);
+                    out.push_str(&string[1..string.len() - 1]);
+                } else {
+                    out.push_str(&text);
+                }
             }
-            (Escaping::Json, Value::Json(text)) => text.to_string(),
+            (Escaping::Json, Value::Json(text)) => out.push_str(text),
             (Escaping::Json, Value::Number(x) | Value::Plain(x))
                 if *x == 0.0 && x.is_sign_negative() =>
             {
-                "-0.0".into()
+                out.push_str("-0.0");
             }
-            (Escaping::Json, _) => value.json(""),
+            (Escaping::Json, _) => value.push_json("", out),
         }
     }
 }

@@ -1,5 +1,6 @@
 //! Adapts the endpoints and their responses to the SDK's delivery engine.
 
+use std::borrow::Cow;
 use std::rc::Rc;
 
 use mz_sink_guest::convergent::digest;
@@ -45,19 +46,16 @@ impl<'a, H: Log> WebhookTransport<'a, H> {
         }
     }
 
-    fn key_of(&self, events: &[Event]) -> String {
-        let keys: Vec<_> = events
-            .iter()
-            .map(|event| event.change.idempotency_key.as_str())
-            .collect();
-        match keys[..] {
+    fn key_of<'e>(&self, events: &'e [Event]) -> Cow<'e, str> {
+        let key = |event: &'e Event| event.change.idempotency_key.as_str();
+        match events {
             // After a crash, a smaller batch can send an earlier change of the key than before. The
             // suffix keeps a receiver from deduplicating the later change that must then follow.
-            [key] if self.config.request_per == RequestPer::Key => {
-                format!("{key}-{}-{}", self.info.epoch, self.info.lower)
+            [event] if self.config.request_per == RequestPer::Key => {
+                format!("{}-{}-{}", key(event), self.info.epoch, self.info.lower).into()
             }
-            [key] => key.into(),
-            _ => digest(&keys.join(",")),
+            [event] => key(event).into(),
+            _ => digest(&Vec::from_iter(events.iter().map(key)).join(",")).into(),
         }
     }
 
@@ -111,7 +109,7 @@ impl<'a, H: Clock + Log> Transport for WebhookTransport<'a, H> {
             Statuses::Whole(status) => vec![status; events.len()],
             Statuses::PerEvent(statuses) => statuses,
         };
-        let mut outcomes = Vec::new();
+        let mut outcomes = Vec::with_capacity(events.len());
         let mut is_throttled = false;
         for (event, status) in events.iter().zip(statuses) {
             let action = responses::action(config, status, event.change.op);

@@ -50,5 +50,8 @@ use sha2::{Digest, Sha256};
 /// Returns the SHA-256 of `text` in lower-case hexadecimal.
 #[must_use]
 pub fn digest(text: &str) -> String {
-    hex::encode(Sha256::digest(text))
+    // `hex::encode` appends one character at a time, which takes as long as hashing a short text.
+    let mut digits = vec![0; 64];
+    hex::encode_to_slice(Sha256::digest(text), &mut digits).expect("a digest has 32 bytes");
+    String::from_utf8(digits).expect("hexadecimal digits are ASCII")
 }

@@ -12,6 +12,7 @@ mod reader;
 mod schedule;
 mod transport;
 
+pub use crate::json_rows::IdempotencyKeys;
 pub use engine::Delivery;
 pub use progress::{Progress, RowId};
 pub use reader::{EventReader, Snapshot, ViewState};

@@ -1,7 +1,9 @@
 //! Reads the JSON of a column as a template value.
 
 use std::collections::BTreeMap;
+use std::rc::Rc;
 
+use mz_sink_guest::json_text::plain_string;
 use mz_sink_guest::text::Type;
 use serde_json::value::RawValue;
 
@@ -12,8 +14,8 @@ const MAX_PARSED_DEPTH: usize = MAX_DEPTH / 2;
 
 impl Value {
     /// `ty` shows which strings are numbers, and which numbers are exact.
-    pub fn from_json(json: &RawValue, ty: &Type) -> Option<Self> {
-        parse(json.get(), ty, 0)
+    pub fn from_json(json: &str, ty: &Type) -> Option<Self> {
+        parse(json, ty, 0)
     }
 }
 
@@ -23,11 +25,14 @@ fn parse(json: &str, ty: &Type, depth: usize) -> Option<Value> {
         b't' => Value::Bool(true),
         b'f' => Value::Bool(false),
         b'"' => {
-            let text: String = serde_json::from_str(json).ok()?;
+            let text: Rc<str> = match plain_string(json) {
+                Some(text) => text.into(),
+                None => serde_json::from_str::<String>(json).ok()?.into(),
+            };
             if is_exact(ty) || matches!(ty, Type::Float32 | Type::Float64) {
-                Value::Quoted(text.into())
+                Value::Quoted(text)
             } else {
-                text.into()
+                Value::String(text)
             }
         }
         b'[' | b'{' if depth == MAX_PARSED_DEPTH => Value::Verbatim(json.into()),

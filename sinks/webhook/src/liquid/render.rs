@@ -18,9 +18,23 @@ const MAX_STEPS: usize = 2_000_000;
 /// Literal texts, and the values between them, which are not escaped yet.
 #[derive(Default)]
 pub(crate) struct Rendered {
-    /// One more than there are values.
-    pub texts: Vec<String>,
-    pub values: Vec<Value>,
+    /// All literal texts, one after another.
+    literals: String,
+    /// The values, each with its offset in `literals`.
+    values: Vec<(usize, Value)>,
+}
+
+impl Rendered {
+    /// Returns each value with the text before it, and then the final text without a value.
+    pub fn parts(&self) -> impl Iterator<Item = (&str, Option<&Value>)> {
+        let mut start = 0;
+        (0..=self.values.len()).map(move |index| {
+            let value = self.values.get(index);
+            let end = value.map_or(self.literals.len(), |(offset, _)| *offset);
+            let text = &self.literals[std::mem::replace(&mut start, end)..end];
+            (text, value.map(|(_, value)| value))
+        })
+    }
 }
 
 pub(crate) fn render(
@@ -30,8 +44,14 @@ pub(crate) fn render(
     is_typed: bool,
 ) -> Result<Rendered> {
     let mut context = Context::new(globals, clock, is_typed);
+    // This is enough room unless the template has tags.
+    let literal_bytes = nodes.iter().map(|node| match node {
+        Node::Text(text) => text.len(),
+        _ => 0,
+    });
+    context.output.literals.reserve(literal_bytes.sum());
+    context.output.values.reserve(nodes.len());
     context.block(nodes)?;
-    context.output.texts.push(context.text);
     Ok(context.output)
 }
 
@@ -46,8 +66,6 @@ pub(super) struct Context<'a> {
     loop_ends: BTreeMap<String, usize>,
     bytes: usize,
     steps: usize,
-    /// The literal text since the last value.
-    text: String,
     output: Rendered,
 }
 
@@ -69,7 +87,6 @@ impl<'a> Context<'a> {
             loop_ends: BTreeMap::new(),
             bytes: 0,
             steps: 0,
-            text: String::new(),
             output: Rendered::default(),
         }
     }
@@ -124,13 +141,13 @@ impl<'a> Context<'a> {
         match node {
             Node::Text(text) => {
                 self.allocate(text.len())?;
-                self.text.push_str(text);
+                self.output.literals.push_str(text);
             }
             Node::Output(pipeline) => {
                 let value = self.pipeline(pipeline, false)?;
                 self.allocate(size_of::<(String, Value)>() + value.weight(0)?)?;
-                self.output.texts.push(std::mem::take(&mut self.text));
-                self.output.values.push(value);
+                let offset = self.output.literals.len();
+                self.output.values.push((offset, value));
             }
             Node::Assign(name, pipeline) => {
                 let value = self.pipeline(pipeline, true)?;
@@ -209,21 +226,28 @@ impl<'a> Context<'a> {
 
     /// With `lenient`, an undefined variable is null instead of an error.
     pub fn pipeline(&mut self, pipeline: &Pipeline, lenient: bool) -> Result<Value> {
-        let mut stack: Vec<Value> = Vec::new();
-        for term in &pipeline.terms {
-            let value = match term {
-                Term::Operand(operand) => self.operand(operand, lenient || pipeline.has_default)?,
-                Term::Operator(operator) => Value::Bool(apply(*operator, &mut stack)),
-            };
-            stack.push(value);
-        }
-        let mut value = stack.into_iter().next().unwrap_or_default();
+        let mut value = self.expression(&pipeline.terms, lenient || pipeline.has_default)?;
         for (filter, arguments) in &pipeline.filters {
             let arguments = self.operands(arguments, false)?;
             value = filter.apply(&value, &arguments, self)?;
             self.allocate(value.weight(0)?)?;
         }
         Ok(value)
+    }
+
+    fn expression(&mut self, terms: &[Term], lenient: bool) -> Result<Value> {
+        if let [Term::Operand(operand)] = terms {
+            return self.operand(operand, lenient);
+        }
+        let mut stack: Vec<Value> = Vec::new();
+        for term in terms {
+            let value = match term {
+                Term::Operand(operand) => self.operand(operand, lenient)?,
+                Term::Operator(operator) => Value::Bool(apply(*operator, &mut stack)),
+            };
+            stack.push(value);
+        }
+        Ok(stack.into_iter().next().unwrap_or_default())
     }
 
     fn operands(&mut self, operands: &[Operand], lenient: bool) -> Result<Vec<Value>> {
@@ -251,15 +275,21 @@ impl<'a> Context<'a> {
                     .collect())
             }
             Operand::Path(base, path) => {
+                if base.is_none()
+                    && let Some(value) = self.find_static(path)
+                {
+                    return Ok(value);
+                }
                 let keys = self.operands(path, false)?;
                 let mut value = base
                     .as_ref()
                     .map(|base| self.operand(base, lenient))
                     .transpose()?;
                 for (index, key) in keys.iter().enumerate() {
-                    value = match value
-                        .map_or_else(|| self.variable(&key.text()), |value| value.property(key))
-                    {
+                    value = match value.map_or_else(
+                        || self.variable(&key.text()).cloned().unwrap_or_default(),
+                        |value| value.property(key),
+                    ) {
                         Value::Undefined if lenient => return Ok(Value::Null),
                         Value::Undefined => {
                             let path = Value::Array(keys[..=index].into());
@@ -273,12 +303,30 @@ impl<'a> Context<'a> {
         }
     }
 
-    fn variable(&self, name: &str) -> Value {
+    /// Follows a path of names through objects, such as `row.id`, without copying anything on the way.
+    /// Returns `None` if the path has any other form, or leads to no value.
+    fn find_static(&self, path: &[Operand]) -> Option<Value> {
+        let mut found: Option<&Value> = None;
+        for key in path {
+            let Operand::Literal(Value::String(name)) = key else {
+                return None;
+            };
+            found = Some(match found {
+                None => self.variable(name)?,
+                Some(Value::Object(object)) => object.get(name)?,
+                Some(_) => return None,
+            });
+        }
+        found
+            .filter(|value| !matches!(value, Value::Undefined))
+            .cloned()
+    }
+
+    fn variable(&self, name: &str) -> Option<&Value> {
         let local = self.locals.iter().rev().find_map(|locals| locals.get(name));
-        let found = local
+        local
             .or_else(|| self.assigned.get(name))
-            .or_else(|| self.globals.get(name));
-        found.cloned().unwrap_or_default()
+            .or_else(|| self.globals.get(name))
     }
 }
 

@@ -5,6 +5,8 @@ use std::cell::Cell;
 use std::cmp::Ordering;
 use std::rc::Rc;
 
+use mz_sink_guest::json_text::push_quoted;
+
 #[derive(Clone, Default)]
 pub(crate) enum Value {
     #[default]
@@ -45,7 +47,9 @@ impl Object {
         let unread = |(name, value): (K, Value)| (name.into(), value, Cell::new(false));
         let mut fields: Vec<_> = fields.into_iter().map(unread).collect();
         // JavaScript lists integer keys first.
-        fields.sort_by_key(|(name, ..)| index_of(name).unwrap_or(u32::MAX));
+        if fields.iter().any(|(name, ..)| starts_with_digit(name)) {
+            fields.sort_by_key(|(name, ..)| index_of(name).unwrap_or(u32::MAX));
+        }
         Self(fields)
     }
 
@@ -67,6 +71,10 @@ impl Object {
         let read = self.0.iter().filter(|(.., is_read)| is_read.take());
         read.map(|(name, value, _)| (&**name, value)).collect()
     }
+}
+
+fn starts_with_digit(name: &str) -> bool {
+    name.as_bytes().first().is_some_and(u8::is_ascii_digit)
 }
 
 fn index_of(name: &str) -> Option<u32> {
@@ -116,7 +124,8 @@ impl Value {
     pub fn joined(&self, separator: &str) -> Cow<'_, str> {
         match self {
             Self::Undefined | Self::Null | Self::Nil | Self::Empty | Self::Blank => "".into(),
-            Self::Bool(value) => value.to_string().into(),
+            Self::Bool(true) => "true".into(),
+            Self::Bool(false) => "false".into(),
             Self::Number(number) | Self::Plain(number) => {
                 ryu_js::Buffer::new().format(*number).to_owned().into()
             }
@@ -271,38 +280,44 @@ impl Value {
 
     /// JavaScript's `JSON.stringify(value, null, indent)`.
     pub fn json(&self, indent: &str) -> String {
-        let enclose = |open: char, members: Vec<String>, close: char| {
-            if indent.is_empty() || members.is_empty() {
-                return format!("{open}{}{close}", members.join(","));
-            }
-            let lines = members.join(",\n").replace('\n', &format!("\n{indent}"));
-            format!("{open}\n{indent}{lines}\n{close}")
-        };
+        let mut json = String::new();
+        self.push_json(indent, &mut json);
+        json
+    }
+
+    /// Appends the result of [`Self::json`].
+    pub fn push_json(&self, indent: &str, out: &mut String) {
         match self {
-            Self::Undefined | Self::Null => "null".into(),
-            Self::Number(number) | Self::Plain(number) if !number.is_finite() => "null".into(),
-            Self::Bool(_)
-            | Self::Number(_)
-            | Self::Plain(_)
-            | Self::Exact(_)
-            | Self::Verbatim(_)
-            | Self::Placeholder => self.text().into(),
-            Self::String(text) | Self::Quoted(text) => quoted(text),
-            Self::Array(items) => enclose(
-                '[',
-                items.iter().map(|item| item.json(indent)).collect(),
-                ']',
-            ),
+            Self::Undefined | Self::Null => out.push_str("null"),
+            Self::Number(number) | Self::Plain(number) if !number.is_finite() => {
+                out.push_str("null");
+            }
+            Self::Number(number) | Self::Plain(number) => {
+                out.push_str(ryu_js::Buffer::new().format(*number));
+            }
+            Self::Bool(_) | Self::Exact(_) | Self::Verbatim(_) | Self::Placeholder => {
+                out.push_str(&self.text());
+            }
+            Self::String(text) | Self::Quoted(text) => push_quoted(text, out),
+            Self::Array(items) => {
+                out.push('[');
+                push_members(items.iter().map(|item| (None, item)), indent, out);
+                out.push(']');
+            }
             Self::Object(object) => {
-                let colon = if indent.is_empty() { ":" } else { ": " };
-                let member =
-                    |(name, value): (_, &Value)| quoted(name) + colon + &value.json(indent);
-                enclose('{', object.iter().map(member).collect(), '}')
+                out.push('{');
+                let members = object.iter().map(|(name, value)| (Some(name), value));
+                push_members(members, indent, out);
+                out.push('}');
             }
             // These are objects in LiquidJS, and released templates render them as such.
-            Self::Json(text) => Self::object([("text", Self::String(text.clone()))]).json(indent),
-            Self::Raw(text) => Self::object([("value", Self::String(text.clone()))]).json(indent),
-            Self::Nil | Self::Empty | Self::Blank => "{}".into(),
+            Self::Json(text) => {
+                Self::object([("text", Self::String(text.clone()))]).push_json(indent, out);
+            }
+            Self::Raw(text) => {
+                Self::object([("value", Self::String(text.clone()))]).push_json(indent, out);
+            }
+            Self::Nil | Self::Empty | Self::Blank => out.push_str("{}"),
         }
     }
 
@@ -320,6 +335,37 @@ impl Value {
             Self::Object(object) => object.0.iter().map(|(_, value, _)| nested(value)).sum(),
             _ => Ok(1),
         }
+    }
+}
+
+/// Appends the items of an array, or the named members of an object, without the brackets.
+fn push_members<'a>(
+    members: impl Iterator<Item = (Option<&'a str>, &'a Value)>,
+    indent: &str,
+    out: &mut String,
+) {
+    let is_indented = !indent.is_empty();
+    let start = out.len();
+    for (index, (name, value)) in members.enumerate() {
+        if index > 0 {
+            out.push(',');
+        }
+        if is_indented {
+            out.push('\n');
+        }
+        if let Some(name) = name {
+            push_quoted(name, out);
+            out.push(':');
+            if is_indented {
+                out.push(' ');
+            }
+        }
+        value.push_json(indent, out);
+    }
+    if is_indented && out.len() > start {
+        let lines = out.split_off(start);
+        out.push_str(&lines.replace('\n', &format!("\n{indent}")));
+        out.push('\n');
     }
 }
 
@@ -349,7 +395,9 @@ pub(crate) fn is_json(text: &str) -> bool {
 
 /// A JSON string.
 pub(crate) fn quoted(text: &str) -> String {
-    serde_json::to_string(text).expect("strings always serialize")
+    let mut json = String::with_capacity(text.len() + 2);
+    push_quoted(text, &mut json);
+    json
 }
 
 impl From<&str> for Value {

@@ -12,3 +12,4 @@ mod previous_rows;
 mod resync;
 mod typed_values;
 mod when;
+mod work;
