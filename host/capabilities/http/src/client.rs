@@ -10,6 +10,7 @@ use tracing::Instrument as _;
 use url::Origin;
 
 use super::address::AddressRules;
+use super::destination::DestinationCache;
 use super::exchange::Shared;
 use super::keyring::Keyring;
 use super::observed::ObservedRequest;
@@ -167,6 +168,7 @@ impl HttpClient {
                 limiter: RateLimiter::new(options.rate),
                 of_grants: options.policy.rates().map(RateLimiter::new).collect(),
                 options,
+                destinations: DestinationCache::default(),
                 keyring,
                 slots,
                 runtime: Handle::try_current().ok(),
@@ -215,9 +217,12 @@ impl HttpClient {
 
     fn prepare(&self, request: Request, budget: &Budget) -> Result<PreparedRequest, HttpError> {
         let Shared {
-            options, keyring, ..
+            options,
+            destinations,
+            keyring,
+            ..
         } = &*self.shared;
-        request::prepare(request, options, keyring.current(), budget)
+        request::prepare(request, options, destinations, keyring.current(), budget)
     }
 
     /// Starts a request, on the tokio runtime in which the client was made if there was one. `budget`
@@ -255,8 +260,8 @@ impl HttpClient {
         });
         let span = tracing::info_span!(
             "http",
-            method = %ready.method,
-            host = ready.url.host_str(),
+            method = %ready.destination.method,
+            host = ready.destination.url.host_str(),
             status = tracing::field::Empty
         );
         let policy = &self.shared.options.policy;
@@ -287,8 +292,8 @@ impl HttpClient {
             None => runtime.spawn(async move { sending.send().await }.instrument(span)),
             Some(interposer) => {
                 let action = interposer.before(Call::Http {
-                    method: sending.ready.method.as_str(),
-                    url: sending.ready.url.as_str(),
+                    method: sending.ready.destination.method.as_str(),
+                    url: sending.ready.destination.url.as_str(),
                     body: &sending.ready.body,
                 });
                 runtime.spawn(sending.through(interposer, action).instrument(span))

@@ -14,6 +14,7 @@ use tokio::time::{Instant, timeout_at};
 use url::Url;
 
 use super::body::{self, Body};
+use super::destination::{Destination, DestinationCache};
 use super::keyring::Keyring;
 use super::options::HttpOptions;
 use super::quota::Quotas;
@@ -46,6 +47,7 @@ pub(super) struct Shared {
     /// Connection pools of the granted servers.
     pub(super) routes: HashMap<Origin, Route>,
     pub(super) options: HttpOptions,
+    pub(super) destinations: DestinationCache,
     pub(super) keyring: Keyring,
     /// The rate limits of the sink and of each grant.
     pub(super) limiter: RateLimiter,
@@ -154,17 +156,19 @@ impl Shared {
         (limiters, ends): (&RateLimiters, Instant),
         budget: &Budget,
     ) -> Result<Response, HttpError> {
-        let url = &ready.url;
+        let Destination {
+            method,
+            url,
+            origin,
+            ..
+        } = &*ready.destination;
         let body = &ready.body;
         let timeout = ready.timeout;
         let stand_ins = self.options.stand_ins.iter();
         let endpoint = stand_ins.filter_map(|endpoint| endpoint.url(url)).next();
         let place = endpoint.as_ref().unwrap_or(url);
         let other_origin = endpoint.as_ref().map(Url::origin);
-        let Some(route) = self
-            .routes
-            .get(other_origin.as_ref().unwrap_or(&ready.origin))
-        else {
+        let Some(route) = self.routes.get(other_origin.as_ref().unwrap_or(origin)) else {
             return Err(HttpError::Denied(self.options.policy.other_place(url)));
         };
         let client = timeout_at(ends, route.client()).await.map_err(|_| {
@@ -175,7 +179,7 @@ impl Shared {
         let mut headers = ready.headers.clone();
         let now = SystemTime::now();
         for rule in &ready.signing {
-            rule.sign(&ready.method, url, &mut headers, body, now)?;
+            rule.sign(method, url, &mut headers, body, now)?;
         }
         // A byte range of a compressed body cannot be decoded.
         let encoding = match headers.contains_key(RANGE) {
@@ -185,7 +189,7 @@ impl Shared {
         headers.insert(ACCEPT_ENCODING, HeaderValue::from_static(encoding));
         budget.usage().traffic.record_sent(body.len());
         let exchange = async {
-            let mut request = reqwest::Request::new(ready.method.clone(), place.clone());
+            let mut request = reqwest::Request::new(method.clone(), place.clone());
             *request.headers_mut() = headers;
             *request.body_mut() = Some(body.clone().into());
             gateway::declare_empty_body(&mut request);
@@ -218,7 +222,7 @@ impl Shared {
         (limiters, ends): (&RateLimiters, Instant),
         budget: &Budget,
     ) -> Result<Response, HttpError> {
-        let url = &ready.url;
+        let url = &ready.destination.url;
         let usage = budget.usage();
         let size =
             |(name, value): (&HeaderName, &HeaderValue)| name.as_str().len() + value.len() + HEADER;

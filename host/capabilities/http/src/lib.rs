@@ -19,6 +19,7 @@ mod config;
 mod config_error;
 mod credentials;
 mod denial;
+mod destination;
 mod endpoint_override;
 mod exchange;
 mod faults;

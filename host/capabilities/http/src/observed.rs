@@ -3,9 +3,8 @@
 use std::sync::Arc;
 
 use mz_sink_sandbox::{Responses, TargetResponse};
-use reqwest::Method;
-use url::Origin;
 
+use crate::destination::Destination;
 use crate::request::PreparedRequest;
 use crate::{HttpError, Response};
 
@@ -14,8 +13,7 @@ pub(crate) struct ObservedRequest {
     responses: Responses,
     number: u64,
     key: u64,
-    method: Method,
-    origin: Arc<Origin>,
+    destination: Arc<Destination>,
 }
 
 impl ObservedRequest {
@@ -24,28 +22,28 @@ impl ObservedRequest {
             number: responses.start(),
             responses,
             key,
-            method: request.method.clone(),
-            origin: request.origin.clone(),
+            destination: request.destination.clone(),
         }
     }
 
     /// Takes the result that the guest gets, in which secrets are already masked.
     pub(crate) fn finish(self, result: &Result<Response, HttpError>) {
+        let Destination { method, origin, .. } = &*self.destination;
         let mut response = match result {
             Ok(response) if response.status < 300 || response.status == 304 => {
                 return self.responses.succeeded(self.number, Some(self.key));
             }
             Ok(response) => {
                 let status = Some(response.status.to_string());
-                TargetResponse::new(self.origin.ascii_serialization(), status, &response.body)
+                TargetResponse::new(origin.ascii_serialization(), status, &response.body)
             }
             // Omit the message, which may be about the host's own exchange of credentials.
             Err(HttpError::NotSent(_) | HttpError::MaybeSent(_)) => {
-                TargetResponse::new(self.origin.ascii_serialization(), None, &[])
+                TargetResponse::new(origin.ascii_serialization(), None, &[])
             }
             Err(_) => return self.responses.set_handled(),
         };
-        response.method = Some(self.method.to_string());
+        response.method = Some(method.to_string());
         self.responses.failed(Some(self.key), response);
     }
 }

@@ -142,6 +142,11 @@ impl HttpPolicy {
         }
     }
 
+    /// Restores a result of [`Self::granted`] from its [numbers](Granted::numbers).
+    pub(super) fn entries(&self, numbers: &[usize]) -> Granted<'_> {
+        Granted(numbers.iter().map(|&number| &self.0[number]).collect())
+    }
+
     /// The denial of a URL that is not granted.
     pub(super) fn other_place(&self, url: &Url) -> Denial {
         let origin = origin(url);
@@ -202,11 +207,19 @@ impl Granted<'_> {
         self.0[0].number
     }
 
+    /// The indexes of all entries.
+    pub(super) fn numbers(&self) -> Vec<usize> {
+        self.0.iter().map(|grant| grant.number).collect()
+    }
+
     /// Keeps the entries that allow all of these headers.
     ///
     /// # Errors
     /// Returns a denial that names every header that the closest entry lacks.
     pub(super) fn headers(&mut self, names: &[HeaderName]) -> Result<(), Denial> {
+        if names.iter().all(headers::is_usual) {
+            return Ok(());
+        }
         let missing = |grant: &Grant| -> BTreeSet<&str> {
             let is_granted =
                 |name: &HeaderName| grant.headers.iter().any(|pattern| pattern.fits(name));

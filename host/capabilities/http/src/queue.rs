@@ -52,7 +52,12 @@ impl SinkQueue {
     fn of_origin(&self, request: &PreparedRequest) -> Option<Arc<OriginQueue>> {
         let origins = self.origins.as_ref()?.lock();
         let mut origins = origins.unwrap_or_else(PoisonError::into_inner);
-        Some(origins.entry(request.origin.clone()).or_default().clone())
+        Some(
+            origins
+                .entry(request.destination.origin.clone())
+                .or_default()
+                .clone(),
+        )
     }
 }
 
@@ -83,7 +88,7 @@ impl PendingRequest {
                 traffic.record_refusal(false);
             })?;
             self.budget.usage().pass_gate().await;
-            let is_mutation = !self.ready.method.is_safe();
+            let is_mutation = !self.ready.destination.method.is_safe();
             if is_mutation {
                 traffic.record_mutation();
             }
@@ -142,7 +147,7 @@ impl PendingRequest {
         let usage = self.budget.usage();
         let waiter = Waiter::new(usage);
         let closed = |wait| HttpError::TooFast {
-            setting: self.ready.url.origin().ascii_serialization(),
+            setting: self.ready.destination.origin.ascii_serialization(),
             wait,
         };
         loop {

@@ -7,15 +7,16 @@ use bytes::Bytes;
 use mz_sink_message::Message;
 use reqwest::Method;
 use reqwest::header::{AUTHORIZATION, HeaderMap, HeaderName, HeaderValue};
-use url::{Origin, Position, Url};
+use url::Url;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::basic::Login;
 use super::credentials::{Credentials, RequestedCredential};
+use super::destination::{Destination, DestinationCache, parse_method};
 use super::options::HttpOptions;
-use super::policy::{Granted, METHODS};
+use super::policy::Granted;
 use super::signing::SigningRule;
-use super::{HttpError, Request, headers, placeholder, reading};
+use super::{HttpError, Request, headers};
 use mz_sink_sandbox::budget::{Budget, Held, Permit};
 use mz_sink_sandbox::{Limit, RequestId};
 
@@ -24,6 +25,10 @@ pub(super) const HEADER: usize = 32;
 
 /// Most headers of a request. `HeaderMap` panics when it gets more than about 24,000.
 const MOST_HEADERS: usize = 10_000;
+
+/// The headers that are added to every request: `accept`, `accept-encoding`, `content-length`, `host` and
+/// `user-agent`. Room for them saves rebuilding the map.
+const ADDED_HEADERS: usize = 5;
 
 /// The approximate host memory of an exchange in bytes, without its URL, headers and body.
 const EXCHANGE: usize = 16 << 10;
@@ -35,10 +40,7 @@ const PLACEHOLDER_IN_URL: &str = "a URL contains a `{{secret:NAME}}` placeholder
 
 /// A request with its secrets inserted. Has no `Debug`, so that they cannot be logged.
 pub(super) struct PreparedRequest {
-    pub(super) method: Method,
-    pub(super) url: Url,
-    /// The origin of `url`.
-    pub(super) origin: Arc<Origin>,
+    pub(super) destination: Arc<Destination>,
     /// The number of the grant that allows it.
     pub(super) grant: usize,
     pub(super) headers: HeaderMap,
@@ -69,14 +71,12 @@ impl PreparedRequest {
 
     /// Omits the origin and the headers, because a retry may go to another node or be signed again.
     pub(super) fn id(&self) -> RequestId {
-        let hash = |seed, text: &str| xxh3_64_with_seed(text.as_bytes(), seed);
-        let route = hash(hash(0, self.method.as_str()), self.url.path());
-        let query = hash(route, self.url.query().unwrap_or_default());
+        let destination = &self.destination;
         RequestId {
-            route,
-            content: xxh3_64_with_seed(&self.body, query),
+            route: destination.route_hash,
+            content: xxh3_64_with_seed(&self.body, destination.query_hash),
             bytes: self.body.len(),
-            is_read: matches!(self.method, Method::GET | Method::HEAD),
+            is_read: matches!(destination.method, Method::GET | Method::HEAD),
         }
     }
 
@@ -88,7 +88,7 @@ impl PreparedRequest {
             }
         }
         if let Some(login) = &self.login
-            && let Ok(header) = login.header(&credentials, &self.url)
+            && let Ok(header) = login.header(&credentials, &self.destination.url)
         {
             self.headers.insert(AUTHORIZATION, header);
         }
@@ -122,16 +122,11 @@ impl Head<'_> {
 pub(super) fn prepare(
     request: Request,
     options: &HttpOptions,
+    destinations: &DestinationCache,
     credentials: Arc<Credentials>,
     budget: &Budget,
 ) -> Result<PreparedRequest, HttpError> {
-    let invalid = |message: Message| HttpError::Invalid(message);
-    let method = Method::from_bytes(request.method.as_bytes())
-        .ok()
-        .filter(|method| METHODS.contains(&method.as_str()))
-        .ok_or_else(|| {
-            invalid(format!("the method must be one of {}", METHODS.join(", ")).into())
-        })?;
+    let method = parse_method(&request.method)?;
     let mut head = Head {
         bytes: 0,
         allowed: options.header_bytes,
@@ -139,26 +134,19 @@ pub(super) fn prepare(
     };
     // The length is checked first, because parsing a long URL takes time and memory.
     head.add(request.url.len())?;
-    let url = reading::read(&request.url).map_err(|e| invalid(format!("the URL {e}").into()))?;
-    let mut granted = options.policy.granted(&url, &method)?;
-    // `http::Uri` rejects some URLs that `Url` accepts.
-    http::Uri::try_from(url.as_str())
-        .map_err(|e| invalid(format!("the URL cannot be sent: {e}").into()))?;
+    let destination = destinations.check(method, request.url, &options.policy)?;
+    let url = &destination.url;
+    let mut granted = options.policy.entries(&destination.grants);
     let wanted = request.body.len() as u64;
     let allowed = options.request_bytes as u64;
     let usage = budget.usage();
     usage.check(Limit::HttpRequest, wanted, allowed)?;
-    let (mut headers, secrets, signing) = fill(
-        &request.headers,
-        &url,
-        &credentials,
-        &mut granted,
-        &mut head,
-    )?;
+    let (mut headers, secrets, signing) =
+        fill(&request.headers, url, &credentials, &mut granted, &mut head)?;
     // Rows can reach a URL or a login, so a placeholder that is not replaced there is no error.
-    let (login, warning) = match log_in(&mut headers, &url, &credentials) {
+    let (login, warning) = match log_in(&mut headers, url, &credentials) {
         Ok(login) => {
-            let is_in_url = placeholder::is_in(url[Position::BeforePath..].as_bytes());
+            let is_in_url = destination.has_placeholder;
             (login, is_in_url.then(|| PLACEHOLDER_IN_URL.into()))
         }
         Err(reason) => {
@@ -183,9 +171,7 @@ pub(super) fn prepare(
             .timeout_ms
             .map_or(options.timeout, |ms| Duration::from_millis(ms.into()))
             .min(options.timeout),
-        method,
-        origin: Arc::new(url.origin()),
-        url,
+        destination,
         credentials,
         _permit: budget.take(EXCHANGE + head.bytes)?,
     })
@@ -223,20 +209,23 @@ fn fill<'a>(
     if headers.len() > MOST_HEADERS {
         return invalid(format!("there are more than {MOST_HEADERS} headers").into());
     }
-    let mut map = HeaderMap::with_capacity(headers.len());
+    let mut map = HeaderMap::with_capacity(headers.len() + ADDED_HEADERS);
     let mut secrets = Vec::new();
     let mut signing = Vec::new();
-    let mut plain = Vec::new();
+    let mut unusual = Vec::new();
     for (name, text) in headers {
         head.add(name.len() + text.len() + HEADER)?;
         let name = HeaderName::from_bytes(name.as_bytes())
             .map_err(|_| HttpError::Invalid("a header name is not valid".into()))?;
-        if headers::is_of_host(&name) {
+        let is_usual = headers::is_usual(&name);
+        if !is_usual && headers::is_of_host(&name) {
             return invalid(format!("the header {name} is set by the host").into());
         }
         match credentials.asked(&name, text, url)? {
             None => {
-                plain.push(name.clone());
+                if !is_usual {
+                    unusual.push(name.clone());
+                }
                 let value = HeaderValue::from_str(text).map_err(|_| {
                     HttpError::Invalid(
                         format!("the value of the header {name} is not valid").into(),
@@ -256,7 +245,7 @@ fn fill<'a>(
             }
         }
     }
-    granted.headers(&plain)?;
+    granted.headers(&unusual)?;
     let is_repeated = |name: &&HeaderName| map.get_all(*name).iter().count() > 1;
     if let Some(name) = secrets.iter().map(|(name, _)| name).find(is_repeated) {
         return invalid(
