@@ -9,8 +9,10 @@
 mod engine;
 mod progress;
 mod reader;
+mod schedule;
 mod transport;
 
+pub use crate::json_rows::IdempotencyKeys;
 pub use engine::Delivery;
 pub use progress::{Progress, RowId};
 pub use reader::{EventReader, Snapshot, ViewState};
