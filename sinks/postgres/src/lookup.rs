@@ -54,8 +54,6 @@ pub(crate) struct KeyIndex {
     pub has_rivals: bool,
     /// Whether `ORDER BY` can ask for the index's order, and rows can be fetched by `ctid`.
     pub can_pin: bool,
-    /// The position in `order` from which one comparison of rows can search all remaining columns.
-    pub seek_from: usize,
 }
 
 impl Table {
@@ -109,7 +107,9 @@ impl Table {
         let equal = self.index.order.iter().enumerate().map(|(place, (at, _))| {
             let (operand, value) = self.operands(*at);
             if self.is_null_in(nulls, *at) && is_pinned {
-                format!("num_nulls({operand}) = 1 AND n.c{at} {IS_NULL}")
+                // The `OR` adds no row. It makes this a join condition, which still selects a partition.
+                let is_any = self.is_any(*at);
+                format!("({operand} {IS_NULL} OR {is_any}) AND n.c{at} {IS_NULL}")
             } else if self.is_null_in(nulls, *at) {
                 format!("{operand} {IS_NULL} AND n.c{at} {IS_NULL}")
             } else if place == 0 || is_pinned {
@@ -122,45 +122,33 @@ impl Table {
         Vec::from_iter(position.into_iter().chain(equal)).join(" AND ")
     }
 
-    /// The query for the `ctid` of the key's row, or possibly of the next row if there is none. It asks for
-    /// an order that only the key's index has. `=` would make that order redundant.
+    /// The query for the `ctid` of the key's row. It asks for an order that only the key's index has.
+    ///
+    /// A plain `=` would make that order redundant, and before PostgreSQL 17 an ordered scan uses `= ANY` only
+    /// for its first column. So `=` is inside a `CASE`, which the planner resolves for each branch of the union
+    /// after it has settled the order. The second branch is never read. `= ANY` selects the partition.
     fn position(&self, nulls: NullPattern) -> String {
-        let order = &self.index.order;
-        // Before PostgreSQL 17, an ordered scan uses `= ANY` only for its first column, and does not stop at
-        // the upper bound of a third. The last columns are therefore compared as a row.
-        let is_null = |(at, _): &(usize, u8)| self.is_null_in(nulls, *at);
-        let after_nulls = order.iter().rposition(is_null).map_or(0, |at| at + 1);
-        let (head, tail) = order.split_at(after_nulls.max(self.index.seek_from));
-        let mut bounds = Vec::from_iter(head.iter().enumerate().map(|(place, (at, _))| {
+        let mut visible = Vec::new();
+        let mut hidden = Vec::new();
+        for (at, _) in &self.index.order {
             let (operand, value) = self.operands(*at);
-            let is_any = self.is_any(*at);
-            match place {
-                _ if self.is_null_in(nulls, *at) => format!("{operand} {IS_NULL}"),
-                0 => is_any,
-                _ => format!("{is_any} AND {operand} BETWEEN {value} AND {value}"),
-            }
-        }));
-        let (operands, values): (Vec<_>, Vec<_>) =
-            tail.iter().map(|(at, _)| self.operands(*at)).unzip();
-        if let Some((_, option)) = tail.first() {
-            let is_ascending = option & 1 == 0;
-            let (from, to) = if is_ascending {
-                (">=", "<=")
+            if self.is_null_in(nulls, *at) {
+                visible.push(format!("{operand} {IS_NULL}"));
             } else {
-                ("<=", ">=")
-            };
-            let row = operands.join(", ");
-            let sought = values.join(", ");
-            bounds.push(format!("ROW({row}) {from} ROW({sought})"));
-            // After a range, a further bound would not end the scan, but prolong it.
-            if head[1..].iter().all(is_null) {
-                bounds.push(format!("{} {to} {}", operands[0], values[0]));
+                visible.push(self.is_any(*at));
+                hidden.push(format!(" AND {operand} = {value}"));
             }
         }
+        let visible = visible.join(" AND ");
+        let hidden = hidden.concat();
         let table = &self.own_rows;
-        let bounds = bounds.join(" AND ");
+        let key = self.key_sql();
         let order = self.order_by(false);
-        format!("SELECT t.ctid FROM {table} AS t WHERE {bounds}{order} LIMIT 1")
+        format!(
+            "SELECT t.ctid FROM (SELECT ctid, {key}, true AS mz_is_read FROM {table} \
+             UNION ALL SELECT ctid, {key}, false FROM {table}) AS t \
+             WHERE {visible} AND CASE WHEN t.mz_is_read THEN true{hidden} ELSE false END{order} LIMIT 1"
+        )
     }
 
     /// The `ORDER BY` clause for a scan of the key's index in either direction.

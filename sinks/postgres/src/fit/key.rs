@@ -48,17 +48,10 @@ pub(super) fn check_key(table: &mut Table, found: &Relation) -> Result<(), Findi
             .filter_map(|name| table.column_index(name));
         let has_key_column =
             |names: &&Vec<String>| names.iter().any(|name| index.columns.contains(name));
-        // A comparison of rows has one direction, and selects no partition.
-        let mut pairs = index.options.windows(2);
-        let turn = pairs.rposition(|pair| pair[0] & 1 != pair[1] & 1);
-        let earliest = if found.kind == 'r' { 1 } else { 2 };
-        let seek_from = turn.map_or(1, |at| at + 1).max(earliest);
         table.index = KeyIndex {
             order: columns.zip(index.options.iter().copied()).collect(),
             has_rivals: found.indexed_columns.iter().filter(has_key_column).count() > 1,
-            // With a later seek, the search for an absent key would scan all rows that share its first two columns.
-            can_pin: index.has_default_order && !found.has_chunks && seek_from <= 2,
-            seek_from: seek_from.min(index.columns.len()),
+            can_pin: index.has_default_order && !found.has_chunks,
         };
         for column in &mut table.columns {
             let there = found.column(&column.name);
