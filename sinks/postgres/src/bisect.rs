@@ -1,30 +1,64 @@
 //! Finds the rows that make a statement fail.
 
+mod on_server;
+
 use mz_sink_guest::postgres::Refusal;
 
 use crate::changes::Change;
 use crate::work::Stop;
+pub(crate) use on_server::{Bisector, Cause};
 
-/// Calls `attempt` for consecutive parts of `rows`, and `refused` for each row that fails alone.
+/// The progress of a bisection, which attempts consecutive parts of some rows.
 ///
 /// A part is halved after a failure and doubled after a success. So the number of attempts and the
 /// number of rows sent are both linear, however many rows fail.
+#[derive(Clone, Copy)]
+struct Cursor {
+    /// The number of rows that have succeeded or failed alone.
+    done: usize,
+    /// The most rows in the next part.
+    size: usize,
+}
+
+impl Cursor {
+    fn new(rows: &[Change]) -> Self {
+        let size = rows.len();
+        Self { done: 0, size }
+    }
+
+    fn part(self, rows: &[Change]) -> &[Change] {
+        &rows[self.done..rows.len().min(self.done + self.size)]
+    }
+
+    /// Takes the outcome of the attempt at `part`. Returns its row if that has failed alone.
+    fn advance(&mut self, part: &[Change], outcome: Option<Refusal>) -> Option<(Change, Refusal)> {
+        match (outcome, part) {
+            (None, _) => {
+                self.done += part.len();
+                self.size = part.len() * 2;
+            }
+            (Some(refusal), [row]) => {
+                self.done += 1;
+                return Some((*row, refusal));
+            }
+            (Some(_), _) => self.size = part.len() / 2,
+        }
+        None
+    }
+}
+
+/// Calls `attempt` for consecutive parts of `rows`, and `refused` for each row that fails alone.
 pub(crate) fn bisect<W>(
     work: &mut W,
-    mut rows: &[Change],
+    rows: &[Change],
     mut attempt: impl FnMut(&mut W, &[Change]) -> Result<Option<Refusal>, Stop>,
-    mut refused: impl FnMut(&mut W, Change, Refusal) -> Result<(), Stop>,
+    mut refused: impl FnMut(Change, Refusal) -> Result<(), Stop>,
 ) -> Result<(), Stop> {
-    let mut size = rows.len();
-    while !rows.is_empty() {
-        let (part, rest) = rows.split_at(size.min(rows.len()));
-        match (attempt(work, part)?, part) {
-            (None, _) => (rows, size) = (rest, part.len() * 2),
-            (Some(refusal), [row]) => {
-                refused(work, *row, refusal)?;
-                rows = rest;
-            }
-            (Some(_), _) => size = part.len() / 2,
+    let mut cursor = Cursor::new(rows);
+    while cursor.done < rows.len() {
+        let part = cursor.part(rows);
+        if let Some((row, refusal)) = cursor.advance(part, attempt(work, part)?) {
+            refused(row, refusal)?;
         }
     }
     Ok(())

@@ -100,6 +100,7 @@ impl<'t> BulkWriter<'t> {
             }
             stream.write(&binary::END)?;
             let puts = stream.finish()?;
+            work.count_puts(view, puts as usize);
             work.extend(statements.into_iter().chain(preparation.clone()))?;
             table.push_put(work, Statement::new(&upsert), puts as usize)?;
             work.push(Statement::new(format!("TRUNCATE {staged}")))?;

@@ -18,10 +18,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use mz_sink_guest::postgres::{Refusal, Transaction};
 use mz_sink_guest::{Batch, Chunk};
 
-use crate::bisect::bisect;
+use crate::bisect::{Bisector, Cause, bisect};
 use crate::changes::{Change, Changes, equal_puts};
 use crate::config::{OnViolation, Settings};
-use crate::culprit::{self, RowKey};
+use crate::culprit::RowKey;
 use crate::deferred::Deferred;
 use crate::deletes::{Blocked, Deletes};
 use crate::key_set::KeySet;
@@ -57,6 +57,7 @@ pub(crate) fn write<T: Transaction, B: Batch>(
         let mut attempt = Attempt {
             work: begin()?,
             deletes: Deletes::new(tables),
+            bisector: Bisector::default(),
             tables,
             batch,
             config,
@@ -89,6 +90,7 @@ struct History {
 struct Attempt<'a, T, B> {
     work: Work<T>,
     deletes: Deletes<'a>,
+    bisector: Bisector,
     tables: &'a [Table],
     batch: &'a mut B,
     config: &'a Settings,
@@ -196,11 +198,14 @@ impl<T: Transaction, B: Batch> Attempt<'_, T, B> {
                 snapshots.insert(view, KeySet::new(table, view));
             }
         }
+        if self.empty.len() == self.tables.len() {
+            return Ok(());
+        }
         self.batch.rewind();
         while let Some(chunk) = self.batch.next(CHUNK_BYTES)? {
             let view = chunk.view();
             let table = &self.tables[chunk.view()];
-            self.work.changed.insert(view, false);
+            self.work.changed.insert(view, 0);
             // Counted rows are counted down when they are written.
             if table.is_counted || self.empty.contains(&view) {
                 continue;
@@ -275,7 +280,7 @@ impl<T: Transaction, B: Batch> Attempt<'_, T, B> {
             Some(refusal) if refusal.code != refusal::CHANGED_BY_TRIGGER => Err(stop(refusal)),
             refusal => Ok(refusal),
         };
-        bisect(&mut self.work, rows, attempt, |_, _, last| Err(stop(last)))
+        bisect(&mut self.work, rows, attempt, |_, last| Err(stop(last)))
     }
 
     fn makes_room(&self, view: usize) -> bool {
@@ -353,22 +358,21 @@ impl<T: Transaction, B: Batch> Attempt<'_, T, B> {
         let equal = LazyCell::new(|| equal_puts(chunk, 0..chunk.len()));
         let mut postponed = Vec::new();
         let mut rejected = Vec::new();
-        let mut suspect = None;
-        let refused = |work: &mut Work<T>, change: Change, refusal: Refusal| {
+        let refused = |change: Change, cause: &Cause| {
+            let Cause { refusal, column } = cause;
             let position = chunk.position(change.row);
-            let collides = refusal::is_collision(&refusal);
+            let collides = refusal::is_collision(refusal);
             if collides && may_postpone {
                 postponed.push(position);
                 return Ok(());
             }
-            let column = culprit::column(work, table, (chunk, &change), &refusal, suspect)?;
-            suspect = column.or(suspect);
             if collides && is_undecidable || table.on_violation == OnViolation::Stop {
-                let error = refusal::of_write(refusal, table.on_violation, Some((table, column)));
+                let place = Some((table, *column));
+                let error = refusal::of_write(refusal.clone(), table.on_violation, place);
                 let key = RowKey::of_row(table, chunk, change.row);
                 return Err(Stop::Row(error, Some(key)));
             }
-            let message = format!("refused by {}", refusal::reason_in(&refusal, table, column));
+            let message = format!("refused by {}", refusal::reason_in(refusal, table, *column));
             if table.is_counted {
                 for put in equal.get(&change.id).into_iter().flatten() {
                     self.batch
@@ -382,9 +386,9 @@ impl<T: Transaction, B: Batch> Attempt<'_, T, B> {
             self.history.refused.insert(position);
             Ok(())
         };
-        let attempt =
-            |work: &mut Work<T>, part: &[Change]| work.attempt(|work| table.put(work, chunk, part));
-        bisect(&mut self.work, rows, attempt, refused)?;
+        let may_stop = is_undecidable || table.on_violation == OnViolation::Stop;
+        self.bisector
+            .put(&mut self.work, table, (chunk, rows), may_stop, refused)?;
         self.must_restart |=
             table.keeps_old_values() && !rejected.is_empty() && self.makes_room(view);
         if !table.keeps_stale_rows {

@@ -6,7 +6,7 @@ use mz_sink_guest::{Chunk, Level, Log};
 use crate::cell::Cells;
 use crate::changes::Change;
 use crate::refusal;
-use crate::table::{Source, Table};
+use crate::table::{Column, Source, Table};
 use crate::work::{Stop, Work};
 
 /// The most characters of one value in a [`RowKey`].
@@ -59,26 +59,32 @@ pub(crate) fn column<T: Transaction>(
 ) -> Result<Option<usize>, Stop> {
     // The constraints of a domain have no table.
     let may_be_domain = refusal.code.starts_with("23") && refusal.table.is_none();
-    let may_refuse = |at: &usize| {
-        let column = &table.columns[*at];
-        let is_safe =
-            column.form.always_parses() && column.conversion.is_none() && !column.is_domain;
-        refusal::is_about_value(refusal) && !is_safe || may_be_domain && column.is_domain
-    };
     let others = (0..table.columns.len()).filter(|at| Some(*at) != suspect);
     let mut cells = Cells::new(table, chunk);
-    for at in suspect.into_iter().chain(others).filter(may_refuse) {
-        let value = cells.text(at, row).map(String::from_utf8_lossy);
-        // A cast to the declared type would cut a string that is too long.
+    for at in suspect.into_iter().chain(others) {
         let column = &table.columns[at];
-        let query = Statement::new(format!(
-            "SELECT FROM json_to_record(json_build_object('v', $1::text::{}::text)) AS probe (v {})",
-            column.sql_type, column.declared_type
-        ));
-        let probed = work.probe(query.param(value.as_deref()), refusal::is_invalid_name)?;
+        let may_refuse = refusal::is_about_value(refusal) || may_be_domain && column.is_domain;
+        let Some(sql) = may_refuse.then(|| probe(column)).flatten() else {
+            continue;
+        };
+        let value = cells.text(at, row).map(String::from_utf8_lossy);
+        let query = Statement::new(sql).param(value.as_deref());
+        let probed = work.probe(query, refusal::is_invalid_name)?;
         if probed.is_err_and(|again| again.code == refusal.code) {
             return Ok(Some(at));
         }
     }
     Ok(None)
+}
+
+/// The query that fails if the type of a column refuses the value `$1`. `None` if the type takes every value.
+pub(crate) fn probe(column: &Column) -> Option<String> {
+    let is_safe = column.form.always_parses() && column.conversion.is_none() && !column.is_domain;
+    // A cast to the declared type would cut a string that is too long.
+    (!is_safe).then(|| {
+        format!(
+            "SELECT FROM json_to_record(json_build_object('v', $1::text::{}::text)) AS probe (v {})",
+            column.sql_type, column.declared_type
+        )
+    })
 }

@@ -50,7 +50,7 @@ impl<H: Host> TableSink<H> {
             self.displaced(&relations, expected).map_or(Ok(()), Err)?;
         }
         self.mark_recreated(expected)?;
-        self.occupancy = None;
+        self.last_commit = None;
         if let Some(table) = dropped {
             let name = &table.sql;
             return Err(table_changed(&format!("{name} no longer exists"))

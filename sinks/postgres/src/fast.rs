@@ -72,9 +72,7 @@ pub(crate) fn write<T: Transaction, B: Batch>(
         // Deletes come first where they can, so that their unique values are free.
         deletes.remove(work, &chunk, &changes.gone)?;
         table.put(work, &chunk, &changes.puts)?;
-        if !changes.puts.is_empty() {
-            work.changed.insert(view, true);
-        }
+        work.count_puts(view, changes.puts.len());
         next = pull(batch)?;
     }
     for view in replaced {

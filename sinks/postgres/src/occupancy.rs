@@ -4,13 +4,16 @@
 //! The record is in the checkpoint's row, because readers expect one row for each sink. It counts only while
 //! `recorded_at` equals `committed_at`, which a commit of an earlier release ends. If the checkpoint table
 //! cannot get the columns, only a running worker has a record, and the sink has a standing suspicion.
+//!
+//! No commit searches a whole table. The worker keeps a lower bound for the number of live rows, which puts raise
+//! and other changes lower. When that is used up, a probe counts the live rows at the ends of the key's index.
 
 use std::collections::BTreeMap;
 
 use mz_sink_guest::postgres::{Statement, Transaction};
 use mz_sink_guest::{Error, Info, Level, Result};
 
-use crate::catalog::{self, Files, Relation};
+use crate::catalog::{self, Files, Relation, Trigger};
 use crate::lookup::{RESTORE, by_key};
 use crate::sink::{Host, TableSink};
 use crate::table::Table;
@@ -25,6 +28,29 @@ pub(crate) const COLUMNS: [&str; 2] = ["tables_with_rows jsonb", "recorded_at ti
 
 /// The entry among a table's files that records a removed partition, until the next snapshot.
 const REMOVED_PARTITION: &str = "";
+
+/// The entry among the files of an archive in which a probe has found only marked rows. No partition can have
+/// such a long name. Earlier releases take the entry for a dropped partition, which has a similar effect.
+const UNCERTAIN: &str = "it is unknown whether this table has live rows between its marked ones";
+
+/// What a worker remembers of its last commit.
+#[derive(Clone, Default)]
+pub(crate) struct LastCommit {
+    pub checkpoint: String,
+    tables: Occupancy,
+    /// By the index of the view.
+    live_rows: BTreeMap<usize, LiveRows>,
+}
+
+/// Whether a table has live rows.
+#[derive(Clone, Copy)]
+enum LiveRows {
+    None,
+    /// A probe has found only marked rows. The next one is due after this many changes.
+    Uncertain(u64),
+    /// The number is positive.
+    AtLeast(u64),
+}
 
 /// The rows that a table has lost since the last commit, according to its recorded [`Occupancy`].
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -45,8 +71,8 @@ pub(crate) struct Condition {
     pub is_pruned: bool,
 }
 
-/// How many rows of an archive are searched for an unmarked one in key order, before all of them are.
-const MAX_PROBED_ROWS: u32 = 100;
+/// The most rows that a probe reads at each end of the key's index.
+const MAX_PROBED_ROWS: u64 = 100;
 
 /// Whether the role may add a column to the table `$1`. A subscriber would stop at a column that it lacks.
 const MAY_ALTER: &str = "
@@ -107,17 +133,19 @@ impl<H: Host> TableSink<H> {
             self.checkpoint.table
         ));
         let (is_empty, stored): (bool, Option<Occupancy>) = json::parse(&self.run(query)?)?;
-        let remembered = self.occupancy.as_ref().map(|(_, tables)| tables);
+        let remembered = self.last_commit.as_ref().map(|last| &last.tables);
         let record = stored.as_ref().or(remembered);
         let Some(old) = record.map_or(Some(&found.files), |record| record.get(&table.name)) else {
             return Ok(Condition::default());
         };
         let is_replaced =
             (old.iter()).any(|(name, file)| found.files.get(name).is_some_and(|new| new != file));
-        let lacks_partition = old.keys().any(|name| !found.files.contains_key(name));
+        let lacks_partition =
+            (old.keys()).any(|name| name != UNCERTAIN && !found.files.contains_key(name));
+        let had_rows = record.is_some() && !old.contains_key(UNCERTAIN);
         // Rows are meant to go with their partition, or with their parent in another table.
         let may_expire = found.has_cascading_parent || lacks_partition;
-        let loss = if is_empty && record.is_some() && (is_replaced || !may_expire) {
+        let loss = if is_empty && had_rows && (is_replaced || !may_expire) {
             Loss::Total
         } else if is_empty || is_replaced {
             Loss::Suspected
@@ -128,44 +156,97 @@ impl<H: Host> TableSink<H> {
         Ok(Condition { loss, is_pruned })
     }
 
-    /// Updates the record at the end of a write with data, and returns it.
+    /// What is known about the live rows of a table at the end of a write, or `None` if that needs a probe.
+    fn known_live_rows<T>(&self, work: &Work<T>, info: &Info, view: usize) -> Option<LiveRows> {
+        let table = &self.tables[view];
+        let last = self.last_commit.as_ref();
+        let before = last.and_then(|last| last.live_rows.get(&view).copied());
+        let Some(&puts) = work.changed.get(&view) else {
+            return before;
+        };
+        let triggers = &self.relations[view].triggers;
+        if triggers.iter().any(Trigger::may_delete) {
+            return None;
+        }
+        // A put proves nothing if a later change can count its row down, or a trigger can skip it.
+        let stored = if table.is_counted || table.has_triggers {
+            0
+        } else {
+            puts
+        };
+        // A change removes at most one row, and a snapshot any number.
+        let removed = if info.snapshot_of.contains(&(view as u32)) {
+            u64::MAX
+        } else {
+            info.rows - stored.min(info.rows)
+        };
+        match before {
+            Some(LiveRows::AtLeast(rows)) if rows.saturating_sub(removed) > stored => {
+                Some(LiveRows::AtLeast(rows - removed))
+            }
+            _ if stored > 0 => Some(LiveRows::AtLeast(stored)),
+            Some(LiveRows::Uncertain(changes)) if changes > removed => {
+                Some(LiveRows::Uncertain(changes - removed))
+            }
+            _ => None,
+        }
+    }
+
+    /// The live rows of each table at the end of a write.
+    fn live_rows<T: Transaction>(
+        &self,
+        work: &mut Work<T>,
+        info: &Info,
+    ) -> Result<BTreeMap<usize, LiveRows>, Stop> {
+        let mut live_rows = BTreeMap::new();
+        let mut probes = Vec::new();
+        for (view, table) in self.tables.iter().enumerate() {
+            if let Some(known) = self.known_live_rows(work, info, view) {
+                live_rows.insert(view, known);
+            } else {
+                let count = table.count_live_rows(&self.relations[view]);
+                probes.push(format!("json_build_array({view}, {count})"));
+            }
+        }
+        if probes.is_empty() {
+            return Ok(live_rows);
+        }
+        let probes = probes.join(", ");
+        work.push(by_key())?;
+        let query = format!("SELECT to_json(ARRAY[{probes}])::text WHERE {RESTORE}");
+        let counts: Vec<(usize, Option<u64>)> = json::parse(&work.run(Statement::new(query))?)?;
+        for (view, count) in counts {
+            let probed = match count {
+                None => LiveRows::Uncertain(MAX_PROBED_ROWS),
+                Some(0) => LiveRows::None,
+                Some(rows) => LiveRows::AtLeast(rows),
+            };
+            live_rows.insert(view, probed);
+        }
+        Ok(live_rows)
+    }
+
+    /// Updates the record at the end of a write with data. Returns what to remember if the write commits.
     pub(crate) fn record_occupancy<T: Transaction>(
         &self,
         work: &mut Work<T>,
         info: &Info,
-    ) -> Result<Occupancy, Stop> {
-        let last = self.occupancy.as_ref().map(|(_, tables)| tables);
-        let mut filled = Vec::new();
-        let mut probes = Vec::new();
-        for (view, table) in self.tables.iter().enumerate() {
-            // A stored row proves nothing if a later change can count it down, or a trigger can delete it.
-            let keeps_rows = !table.is_counted && !table.has_triggers;
-            match (work.changed.get(&view), last) {
-                (None, Some(last)) => {
-                    let mut files = last.get(&table.name).into_iter().flat_map(Files::keys);
-                    filled.push(files.any(|name| name != REMOVED_PARTITION).then_some(view));
-                }
-                (Some(true), _) if keeps_rows => filled.push(Some(view)),
-                _ => probes.push(format!(
-                    "CASE WHEN {} THEN {view} END",
-                    table.has_live_rows()
-                )),
-            }
-        }
-        if !probes.is_empty() {
-            let probes = probes.join(", ");
-            work.push(by_key())?;
-            let query = format!("SELECT to_json(ARRAY[{probes}])::text WHERE {RESTORE}");
-            filled.append(&mut json::parse(&work.run(Statement::new(query))?)?);
-        }
+    ) -> Result<LastCommit, Stop> {
         let mut record = Occupancy::new();
-        for view in filled.into_iter().flatten() {
+        let live_rows = self.live_rows(work, info)?;
+        for (&view, rows) in &live_rows {
+            if let LiveRows::None = rows {
+                continue;
+            }
             let table = &self.tables[view];
             let mut files = self.relations[view].files.clone();
             // The write may have created or rewritten the table.
             if table.ddl.is_some() {
                 let look = catalog::look(&self.config.schema, &table.name);
                 files = json::parse::<Relation>(&work.run(look)?)?.files;
+            }
+            if let LiveRows::Uncertain(_) = rows {
+                files.insert(UNCERTAIN.into(), 0);
             }
             record.insert(table.name.clone(), files);
         }
@@ -175,6 +256,7 @@ impl<H: Host> TableSink<H> {
                 files.insert(REMOVED_PARTITION.into(), 0);
             }
         }
+        let last = self.last_commit.as_ref().map(|last| &last.tables);
         if self.checkpoint.has_occupancy && (self.unrecorded_writes > 0 || last != Some(&record)) {
             let update = self.checkpoint.statement(format!(
                 "UPDATE {} SET tables_with_rows = $2::text::jsonb, recorded_at = committed_at WHERE sink_id = $1",
@@ -183,24 +265,48 @@ impl<H: Host> TableSink<H> {
             let text = serde_json::to_string(&record).map_err(Error::from)?;
             work.push(update.param(text))?;
         }
-        Ok(record)
+        Ok(LastCommit {
+            tables: record,
+            live_rows,
+            ..LastCommit::default()
+        })
+    }
+}
+
+impl LastCommit {
+    /// The same tables, as of the commit of this `checkpoint`.
+    pub fn at(self, checkpoint: &str) -> Self {
+        let checkpoint = checkpoint.to_owned();
+        Self { checkpoint, ..self }
     }
 }
 
 impl Table {
-    /// The condition that the table has an unmarked row. The search begins at the highest key, because the
-    /// dead and marked rows of a sliding window gather at the other end.
-    fn has_live_rows(&self) -> String {
-        let order = self.index.can_pin.then(|| self.order_by(true));
-        let order = order.unwrap_or_default();
+    /// The SQL for a lower bound of the number of live rows. It is 0 only if there are none, and NULL if that
+    /// is uncertain. The search begins at the highest key, because the dead and marked rows of a sliding
+    /// window gather at the other end.
+    fn count_live_rows(&self, found: &Relation) -> String {
+        // A probe opens every partition, so a higher count saves more than it costs.
+        let limit = if self.soft_delete.is_some() || found.kind == 'p' {
+            MAX_PROBED_ROWS
+        } else {
+            1
+        };
         let table = &self.own_rows;
-        let live = self.and_is_live();
-        let highest = format!(
-            "EXISTS (SELECT FROM (SELECT * FROM {table} AS t{order} LIMIT {MAX_PROBED_ROWS}) AS t WHERE true{live})"
-        );
-        match self.soft_delete {
-            Some(_) => format!("{highest} OR EXISTS (SELECT FROM {table} AS t WHERE true{live})"),
-            None => highest,
+        let live = format!("count(*) FILTER (WHERE true{})", self.and_is_live());
+        let count = |order: &str| {
+            format!(
+                "(SELECT CASE WHEN {live} > 0 OR count(*) < {limit} THEN {live} END \
+                 FROM (SELECT * FROM {table} AS t{order} LIMIT {limit}) AS t)"
+            )
+        };
+        if !self.index.can_pin {
+            return count("");
         }
+        let highest = count(&self.order_by(true));
+        if self.soft_delete.is_none() {
+            return highest;
+        }
+        format!("coalesce({highest}, {})", count(&self.order_by(false)))
     }
 }

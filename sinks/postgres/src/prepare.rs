@@ -58,7 +58,7 @@ impl<H: Host> TableSink<H> {
             }
         }
         self.find_recreated()?;
-        self.occupancy = None;
+        self.last_commit = None;
         Ok(stored)
     }
 

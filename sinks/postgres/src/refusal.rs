@@ -39,6 +39,12 @@ pub(crate) fn is_about_rows(refusal: &Refusal) -> bool {
         || is_raised(&refusal.code)
 }
 
+/// The classes in which no error [is about rows](is_about_rows).
+pub(crate) fn classes_without_rows() -> Vec<&'static str> {
+    let has_no_rows = |class: &&str| !["22", "23", "27", "54"].contains(class);
+    Vec::from_iter(OF_SERVER.into_iter().filter(has_no_rows))
+}
+
 /// Whether a value is out of range, malformed or outside of the database's encoding.
 pub(crate) fn is_about_value(refusal: &Refusal) -> bool {
     refusal.code.starts_with("22") && refusal.code != SEQUENCE_EXHAUSTED

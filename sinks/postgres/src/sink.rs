@@ -18,7 +18,7 @@ use crate::conversion::Conversion;
 use crate::deletes::Blocked;
 use crate::names::{self, qualified};
 use crate::null_key::NullKey;
-use crate::occupancy::Occupancy;
+use crate::occupancy::LastCommit;
 use crate::rejected;
 use crate::schema_change::Ddl;
 use crate::table::Table;
@@ -58,7 +58,7 @@ pub struct TableSink<H> {
     /// The decisions of the current write about NULL in keys, by view.
     pub(crate) null_keys: BTreeMap<usize, NullKey>,
     /// The checkpoint that this instance has last written, and the tables that had rows then.
-    pub(crate) occupancy: Option<(String, Occupancy)>,
+    pub(crate) last_commit: Option<LastCommit>,
     /// How many writes have found the checkpoint table without the columns of that record, until one stores it.
     pub(crate) unrecorded_writes: u64,
     /// Whether the server has refused a [bulk] write, so that this instance attempts no more.
@@ -150,7 +150,7 @@ impl<H: Host> TableSink<H> {
             postponed: None,
             has_altered: false,
             null_keys: BTreeMap::new(),
-            occupancy: None,
+            last_commit: None,
             unrecorded_writes: 0,
             avoids_bulk: false,
             lost_source: None,
@@ -221,8 +221,8 @@ impl<H: Host> TableSink<H> {
         let info = batch.info();
         self.obstacle = None;
         let has_data = ownership::has_data(&info);
-        self.occupancy
-            .take_if(|(checkpoint, _)| Some(checkpoint.as_str()) != expected);
+        self.last_commit
+            .take_if(|last| Some(last.checkpoint.as_str()) != expected);
         if has_data {
             self.migrate_occupancy()?;
         }
@@ -386,7 +386,7 @@ impl<H: Host> TableSink<H> {
         let record = if ownership::has_data(info) {
             Some(self.record_occupancy(&mut work, info)?)
         } else {
-            self.occupancy.clone().map(|(_, tables)| tables)
+            self.last_commit.clone()
         };
         self.unmark_repaired(&mut work, next)?;
         // The stop for a table that has lost its data comes only with the next rows, which can be days away.
@@ -403,7 +403,7 @@ impl<H: Host> TableSink<H> {
             let fields = [("table", table.as_str()), ("rows", rows.as_str())];
             self.warn(message, &fields);
         }
-        self.occupancy = record.map(|tables| (next.to_owned(), tables));
+        self.last_commit = record.map(|record| record.at(next));
         if self.checkpoint.has_occupancy && ownership::has_data(info) {
             self.unrecorded_writes = 0;
         }
@@ -457,7 +457,7 @@ impl<H: Host> TableSink<H> {
     ) -> Result<Work<H::Transaction>, Stop> {
         let mut work = self.begin_with(self.checkpoint.replace(expected, next, info))?;
         for view in info.snapshot_of.iter().map(|view| *view as usize) {
-            work.changed.insert(view, false);
+            work.changed.insert(view, 0);
             if self.recreated.contains(&view) || self.tables[view].ddl.is_some() {
                 work.push(self.checkpoint.unmark(&self.tables[view].name))?;
             }

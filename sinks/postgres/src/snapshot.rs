@@ -128,17 +128,18 @@ pub(crate) fn copy<T: Transaction, B: Batch>(
         reject(batch, table, chunk, &changes.refused)?;
         sweep.add_keys(chunk, &changes);
         writer.write(work, chunk, &changes.puts)?;
+        work.count_puts(view, changes.puts.len());
 
         // No other statement can run during a COPY. So the COPY ends before the next chunk's values
         // are checked, and before the sweep's keys are moved to the server.
         if has_checks {
             writer.finish()?;
         }
-        if let Sweep::Only(gone) = sweep
-            && gone.is_full()
+        if let Sweep::Only(keys) | Sweep::AllExcept(keys) = sweep
+            && keys.is_full()
         {
             writer.finish()?;
-            gone.spill(work)?;
+            keys.spill(work)?;
         }
 
         if end < chunk.len() {

@@ -20,9 +20,6 @@ use crate::room::Room;
 use crate::table::{Source, Table};
 use crate::work::{Stop, Work};
 
-/// A lookup may have to step over the rows that its own `MERGE` has inserted, because it cannot see them.
-const MAX_MERGED_ROWS: usize = 1000;
-
 impl Table {
     /// Inserts rows, and updates those that are there. Detects a row that a trigger has skipped.
     pub fn put<T: Transaction>(
@@ -37,31 +34,50 @@ impl Table {
             put.sql = self.upsert(&put.sql);
             return self.push_put(work, put, rows.len());
         }
-        let max_rows = if self.merges {
-            MAX_MERGED_ROWS
-        } else {
-            usize::MAX
-        };
         for (nulls, rows) in self.by_pattern(chunk, rows) {
-            for rows in rows.chunks(max_rows) {
-                work.extend(self.before_change(nulls, || self.keys(chunk, rows)))?;
-                let mut put = all(rows);
-                put.sql = self.put_from(&put.sql, nulls);
-                if self.insert_triggers.is_empty() {
-                    self.push_put(work, put, rows.len())?;
-                } else if work.run(put)?.affected < rows.len() as u64 {
-                    work.is_incomplete |= self.counts_updates();
-                    // Only a skipped insert can have moved its row to another table.
-                    let Statement { sql, params } = self.keys(chunk, rows);
-                    let sql = format!("SELECT FROM {sql} WHERE {} LIMIT 1", self.is_absent(nulls));
-                    work.push(by_key())?;
-                    if work.run(Statement { sql, params })?.affected > 0 {
-                        refusal::skipped(work, self)?;
-                    }
+            work.extend(self.before_change(nulls, || self.keys(chunk, &rows)))?;
+            let mut put = all(&rows);
+            put.sql = self.put_from(&put.sql, nulls);
+            if self.insert_triggers.is_empty() {
+                self.push_put(work, put, rows.len())?;
+            } else if work.run(put)?.affected < rows.len() as u64 {
+                work.is_incomplete |= self.counts_updates();
+                // Only a skipped insert can have moved its row to another table.
+                let Statement { sql, params } = self.keys(chunk, &rows);
+                let sql = format!("SELECT FROM {sql} WHERE {} LIMIT 1", self.is_absent(nulls));
+                work.push(by_key())?;
+                if work.run(Statement { sql, params })?.affected > 0 {
+                    refusal::skipped(work, self)?;
                 }
             }
         }
         Ok(())
+    }
+
+    /// The pattern with which [`Self::put_statements`] can write all these rows, if there is one.
+    pub fn shared_put_pattern(&self, chunk: &Chunk, rows: &[Change]) -> Option<NullPattern> {
+        if !self.updates_first {
+            return Some(0);
+        }
+        let mut patterns = self.by_pattern(chunk, rows).into_keys();
+        let first = patterns.next();
+        if patterns.len() == 0 { first } else { None }
+    }
+
+    /// The SQL that inserts or updates a [relation](Self::relation) with all columns. Only the last statement
+    /// writes.
+    pub fn put_statements(&self, rows: &str, nulls: NullPattern) -> Vec<String> {
+        if !self.updates_first {
+            return vec![self.upsert(rows)];
+        }
+        let preparation = self.before_change(nulls, || Statement::new(rows));
+        let preparation = preparation.into_iter().map(|statement| statement.sql);
+        Vec::from_iter(preparation.chain([self.put_from(rows, nulls)]))
+    }
+
+    /// Whether [`Self::put`] has more to do if its statement affects fewer rows than it has.
+    pub fn detects_skipped_rows(&self) -> bool {
+        self.counts_updates() || !self.insert_triggers.is_empty()
     }
 
     /// Adds a statement that inserts or updates so many `rows`.

@@ -1,4 +1,4 @@
-//! Reads from a trigger's source which columns it sets. PostgreSQL does not record that.
+//! Reads from a trigger's source which columns it sets, and whether it deletes rows. PostgreSQL does not record that.
 //!
 //! A column that is missed here counts as damaged until a repair has failed to change it.
 
@@ -27,6 +27,16 @@ impl Trigger {
                 self.is_before && self.arguments.split("\\000").next() == Some(column)
             }
             _ => self.is_before && self.source.contains(column),
+        }
+    }
+
+    /// Whether this trigger seems to delete rows, of whichever table.
+    pub fn may_delete(&self) -> bool {
+        let is_deleting = |token: &String| ["delete", "execute"].contains(&token.as_str());
+        match self.language.as_str() {
+            "plpgsql" => tokens(&self.source).iter().any(is_deleting),
+            "c" | "internal" => false,
+            _ => true,
         }
     }
 }

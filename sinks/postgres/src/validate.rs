@@ -87,7 +87,7 @@ fn misfits<T: Transaction>(
         changed.extend(found.iter().filter_map(|at| Some(part.get(*at)?.row)));
         Ok(None)
     };
-    bisect(work, rows, attempt, |_, change, _| {
+    bisect(work, rows, attempt, |change, _| {
         unreadable.push(change.row);
         Ok(())
     })?;

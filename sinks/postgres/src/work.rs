@@ -75,8 +75,8 @@ pub(crate) struct Work<T> {
     is_compared: bool,
     /// Whether an [attempt](Self::attempt) is running, which leaves the comparison to the commit.
     is_attempt: bool,
-    /// The views whose tables the transaction changes, each with whether it is known to have stored a row.
-    pub changed: BTreeMap<usize, bool>,
+    /// The views whose tables the transaction changes, each with the number of puts that it is known to have sent.
+    pub changed: BTreeMap<usize, u64>,
     /// The number of rows that each of some `waiting` statements should affect, by the statement's index.
     expected_rows: BTreeMap<usize, u64>,
     /// Whether a trigger has skipped an insert or an update.
@@ -125,6 +125,11 @@ impl<T: Transaction> Work<T> {
     pub fn push_counted(&mut self, statement: Statement, rows: u64) -> Result<(), Stop> {
         self.expected_rows.insert(self.waiting.len(), rows);
         self.push(statement)
+    }
+
+    /// Notes that the transaction stores so many more `rows` of a view.
+    pub fn count_puts(&mut self, view: usize, rows: usize) {
+        *self.changed.entry(view).or_default() += rows as u64;
     }
 
     /// Whether a trigger has skipped a row of any statement that was added so far.

@@ -65,7 +65,7 @@ impl World {
 }
 
 /// Selects a third of the cases, as the matrices of the end-to-end tests do, or all in a full run.
-fn is_in_share(case: &usize) -> bool {
+pub fn is_in_share(case: &usize) -> bool {
     let rotation = std::env::var("E2E_ROTATION").map_or(0, |text| text.parse().unwrap());
     std::env::var_os("E2E_FULL").is_some() || (case + case / 3) % 3 == rotation % 3
 }

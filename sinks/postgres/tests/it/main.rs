@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "only tests use it")]
 
 mod archives;
+mod bisection;
 mod bulk;
 mod changes;
 mod collisions;
@@ -10,6 +11,7 @@ mod deployment;
 mod drift;
 mod embeddings;
 mod foreign_keys;
+mod growth;
 mod inspection;
 mod keys;
 mod lookups;

@@ -24,6 +24,8 @@ pub struct Server {
     pub url: String,
     /// The calls so far, each of which is one round trip.
     pub calls: Arc<Mutex<Vec<&'static str>>>,
+    /// The statements that transactions have sent so far.
+    pub sent: Arc<Mutex<Sent>>,
     /// The log lines of the sink.
     pub logs: Arc<Mutex<Vec<String>>>,
     /// The kind of each suspicion that the sink has reported.
@@ -38,6 +40,27 @@ pub struct Server {
     pub service: Service,
     /// Connections without a transaction, with the URL that they were made for.
     idle: Arc<Mutex<Vec<(String, Client)>>>,
+}
+
+#[derive(Debug, Default)]
+pub struct Sent {
+    pub statements: usize,
+    /// The size of all text parameters.
+    pub bytes: usize,
+    /// The size of the largest text parameter.
+    pub max_bytes: usize,
+}
+
+impl Sent {
+    fn add(&mut self, statement: &Statement) {
+        self.statements += 1;
+        for param in &statement.params {
+            if let Value::Text(text) = param {
+                self.bytes += text.len();
+                self.max_bytes = self.max_bytes.max(text.len());
+            }
+        }
+    }
 }
 
 pub type Reads = Vec<(String, f64)>;
@@ -63,6 +86,7 @@ impl Server {
         Server {
             url,
             calls: Arc::default(),
+            sent: Arc::default(),
             logs: Arc::default(),
             suspicions: Arc::default(),
             findings: Arc::default(),
@@ -79,6 +103,13 @@ impl Server {
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .clear();
+    }
+
+    /// Runs a statement on each idle connection.
+    pub fn run_on_idle(&self, sql: &str) {
+        for (_, client) in self.idle.lock().unwrap().iter() {
+            RUNTIME.block_on(client.batch_execute(sql)).unwrap();
+        }
     }
 
     fn called(&self, name: &'static str) {
@@ -221,6 +252,7 @@ impl Transaction for Open {
         statements
             .iter()
             .map(|statement| {
+                self.server.sent.lock().unwrap().add(statement);
                 self.count_reads(statement);
                 one(&self.client, statement)
             })
