@@ -109,6 +109,10 @@ impl Bisector {
             }
             let part = cursor.part(rows);
             let outcome = work.attempt(|work| table.put(work, chunk, part))?;
+            if outcome.is_none() && signature.is_some() {
+                // The row has failed only in the block, and so may every other one.
+                block = None;
+            }
             if let Some((change, refusal)) = cursor.advance(part, outcome) {
                 let column = culprit::column(work, table, (chunk, &change), &refusal, suspect)?;
                 suspect = column.or(suspect);
