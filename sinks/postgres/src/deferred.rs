@@ -7,7 +7,7 @@ use crate::catalog::Relation;
 use crate::changes::Change;
 use crate::json;
 use crate::key_set::KeySet;
-use crate::lookup::{RESTORE, by_key};
+use crate::lookup::RESTORE;
 use crate::names::quoted;
 use crate::table::Table;
 use crate::work::{Stop, Work};
@@ -66,7 +66,7 @@ impl Deferred {
                 keys.relation(&mut params),
                 table.matches(nulls)
             );
-            work.push(by_key())?;
+            work.push(table.by_key(nulls))?;
             positions.append(&mut json::parse(&work.run(Statement { sql, params })?)?);
         }
         Ok(positions)

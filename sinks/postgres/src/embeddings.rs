@@ -13,7 +13,7 @@ use mz_sink_guest::{Batch, Chunk, Error, Result};
 
 use crate::changes::Changes;
 use crate::config::Settings;
-use crate::lookup::{by_hash, by_key};
+use crate::lookup::by_hash;
 use crate::names::{self, qualified};
 use crate::sink::{Host, TableSink, new_tables, of_repeatable};
 use crate::table::Table;
@@ -246,7 +246,7 @@ impl<H: Host> EmbeddingStage<H> {
             let (plan, matches) = if table.index.order.is_empty() {
                 (by_hash(), table.joins().swap_remove(0))
             } else {
-                (by_key(), table.matches(0))
+                (table.by_key(0), table.matches(0))
             };
             let mut sql = format!(", {sql} WHERE {matches}");
             if is_repair {

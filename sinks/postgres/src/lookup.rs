@@ -5,7 +5,7 @@
 //!
 //! | the statement needs | it follows | and joins by |
 //! | --- | --- | --- |
-//! | the rows of a batch | [`by_key`] or [`Table::before_change`] | [`Table::matches`], or `= ANY` for a plain key |
+//! | the rows of a batch | [`Table::by_key`] or [`Table::before_change`] | [`Table::matches`], or `= ANY` for a plain key |
 //! | the whole table | [`by_hash`] | [`Table::joins`] |
 //!
 //! Each such statement evaluates [`RESTORE`] first, so that triggers run with the usual settings. Only a
@@ -28,7 +28,8 @@ pub(crate) const IS_NULL: &str = "IS NOT DISTINCT FROM NULL";
 
 /// A condition that is true, and undoes [`by_key`] and [`by_hash`] once the statement is planned.
 pub(crate) const RESTORE: &str = "(SELECT count(set_config(name, NULL, true)) FROM unnest('{enable_seqscan,\
-     enable_sort,enable_incremental_sort,random_page_cost,enable_nestloop,enable_mergejoin}'::text[]) AS name) > 0";
+     enable_sort,enable_incremental_sort,random_page_cost,cpu_operator_cost,enable_nestloop,\
+     enable_mergejoin}'::text[]) AS name) > 0";
 
 /// Rules out scans and sorts for the next statement. Free pages make a `ctid` cheaper than any index.
 pub(crate) fn by_key() -> Statement {
@@ -54,6 +55,8 @@ pub(crate) struct KeyIndex {
     pub has_rivals: bool,
     /// Whether `ORDER BY` can ask for the index's order, and rows can be fetched by `ctid`.
     pub can_pin: bool,
+    /// Whether each partition of the table has its own part of the index.
+    pub is_partitioned: bool,
 }
 
 impl Table {
@@ -80,6 +83,18 @@ impl Table {
         self.index.can_pin && (self.index.has_rivals || nulls != 0)
     }
 
+    /// [`by_key`] for a statement with [`Self::matches`].
+    ///
+    /// The planner charges a [position](Self::position) for every partition, and takes costs within 1% for
+    /// equal. With many partitions, any index would thus tie with the `ctid`, unless operators are free.
+    pub fn by_key(&self, nulls: NullPattern) -> Statement {
+        let mut statement = by_key();
+        if self.is_pinned(nulls) && self.index.is_partitioned {
+            statement.sql += ", set_config('cpu_operator_cost', '0', true)";
+        }
+        statement
+    }
+
     /// The statements that precede a change of the rows with these `keys`. A concurrent update would move
     /// a row away from its `ctid`, so pinned rows are locked first.
     pub fn before_change(
@@ -97,7 +112,7 @@ impl Table {
             );
             Statement { sql, params }
         });
-        Vec::from_iter([by_key()].into_iter().chain(lock))
+        Vec::from_iter([self.by_key(nulls)].into_iter().chain(lock))
     }
 
     /// The condition for keys with this pattern. Unlike `=`, `= ANY` gives the planner no reason to read an

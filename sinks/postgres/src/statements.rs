@@ -14,7 +14,7 @@ use mz_sink_guest::Chunk;
 use mz_sink_guest::postgres::{Statement, Transaction};
 
 use crate::changes::Change;
-use crate::lookup::{NullPattern, RESTORE, by_key};
+use crate::lookup::{NullPattern, RESTORE};
 use crate::refusal;
 use crate::room::Room;
 use crate::table::{Source, Table};
@@ -45,7 +45,7 @@ impl Table {
                 // Only a skipped insert can have moved its row to another table.
                 let Statement { sql, params } = self.keys(chunk, &rows);
                 let sql = format!("SELECT FROM {sql} WHERE {} LIMIT 1", self.is_absent(nulls));
-                work.push(by_key())?;
+                work.push(self.by_key(nulls))?;
                 if work.run(Statement { sql, params })?.affected > 0 {
                     refusal::skipped(work, self)?;
                 }

@@ -52,6 +52,7 @@ pub(super) fn check_key(table: &mut Table, found: &Relation) -> Result<(), Findi
             order: columns.zip(index.options.iter().copied()).collect(),
             has_rivals: found.indexed_columns.iter().filter(has_key_column).count() > 1,
             can_pin: index.has_default_order && !found.has_chunks,
+            is_partitioned: found.kind == 'p',
         };
         for column in &mut table.columns {
             let there = found.column(&column.name);

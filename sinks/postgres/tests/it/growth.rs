@@ -77,8 +77,8 @@ const WRITERS: [&str; 3] = [
     "CREATE TRIGGER keep BEFORE INSERT OR UPDATE ON t FOR EACH ROW EXECUTE FUNCTION keep()",
 ];
 
-/// Fresh statistics, none, and those of an empty table.
-const STATISTICS: [&str; 3] = ["ANALYZE t", "", "BEGIN; DELETE FROM t; ANALYZE t; ROLLBACK"];
+/// No statistics, fresh ones, and those of an empty table.
+const STATISTICS: [&str; 3] = ["", "ANALYZE t", "BEGIN; DELETE FROM t; ANALYZE t; ROLLBACK"];
 
 /// The counters of the table `t` and its partitions.
 const COUNTERS: &str = "
@@ -319,6 +319,42 @@ fn the_work_of_a_commit_does_not_grow_with_the_table() {
 #[ignore = "needs PostgreSQL 18: the step `pgvector` of `cargo xtask test` runs it"]
 fn the_work_of_a_commit_does_not_grow_with_the_table_in_postgresql_18() {
     assert_no_growth();
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_change_reads_one_of_many_partitions() {
+    const PARTITIONS: usize = 180;
+    const ITEMS: usize = 20;
+    let mut tables = "CREATE TABLE t (own serial, tenant int, item int, day int, v text, PRIMARY KEY (tenant, item, day))
+        PARTITION BY RANGE (day); CREATE INDEX ON t (day);"
+        .to_owned();
+    for day in 0..PARTITIONS {
+        let bound = format!("FROM ({day}) TO ({})", day + 1);
+        tables += &format!(
+            "CREATE TABLE t{day} PARTITION OF t FOR VALUES {bound} WITH (autovacuum_enabled = off);"
+        );
+    }
+    let columns = "tenant integer, item integer, day integer, v text";
+    let views = vec![view("t", columns, &["tenant", "item", "day"])];
+    let mut world = World::open(views, defaults(), &tables);
+    let each_day =
+        |op: char, item: usize| (0..PARTITIONS).map(move |day| format!("0 {op} 0|{item}|{day}|v"));
+    let all = Vec::from_iter((0..ITEMS).flat_map(|item| each_day('+', item)));
+    world.commit(&world.rows(&all), true).unwrap();
+    for (item, statistics) in STATISTICS.into_iter().enumerate() {
+        world.run(statistics);
+        for op in ['+', '-'] {
+            // One lookup locks the row, and one changes it.
+            let cost = world.cost(&[each_day(op, item).collect()]);
+            let context = format!("{op} {statistics}: {cost:?}");
+            assert!(
+                cost.rows <= 2 * PARTITIONS && cost.scans <= 2 * PARTITIONS,
+                "{context}"
+            );
+            assert!(cost.blocks <= 20 * PARTITIONS, "{context}");
+        }
+    }
 }
 
 /// An archive with 20,000 rows, of which those with these ids are live.
