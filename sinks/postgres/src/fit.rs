@@ -83,6 +83,7 @@ pub(crate) fn check(table: &mut Table, view: &View, found: &Relation) -> Vec<Fin
         || extras.iter().any(may_refuse);
     table.merges = table.updates_first && table.has_triggers && found.allows_merge;
     let is_referenced = !found.references.is_empty();
+    table.is_referenced = is_referenced;
     table.has_dependent_data = !table.is_counted && (is_referenced || has_other_values);
     // The values in a column that has left the view are the sink's own.
     table.keeps_stale_rows = table.has_dependent_data

@@ -10,7 +10,7 @@ use mz_sink_guest::postgres::{Statement, Transaction, Value};
 use mz_sink_guest::{Batch, Chunk, Error};
 
 use crate::changes::Changes;
-use crate::config::OnExisting;
+use crate::config::{OnExisting, OnViolation};
 use crate::copy::CopyWriter;
 use crate::deletes::Deletes;
 use crate::key_set::KeySet;
@@ -116,6 +116,11 @@ pub(crate) fn copy<T: Transaction, B: Batch>(
     let view = first.view();
     let snapshot_time = first.timestamps().first().copied();
     let has_checks = table.checks().next().is_some();
+    // The sink learns of a refused row only at the end of its COPY. Where such rows are expected, each COPY is
+    // therefore twice as long as the last, unless a row may need a later one in the same statement.
+    let ends_early =
+        table.on_violation == OnViolation::Reject && !table.is_referenced && !table.has_triggers;
+    let mut chunks = 0_u64;
     let mut writer = CopyWriter::new(table, destination);
 
     let mut next = Some(Unwritten::all(first));
@@ -132,7 +137,8 @@ pub(crate) fn copy<T: Transaction, B: Batch>(
 
         // No other statement can run during a COPY. So the COPY ends before the next chunk's values
         // are checked, and before the sweep's keys are moved to the server.
-        if has_checks {
+        chunks += 1;
+        if has_checks || ends_early && chunks.is_power_of_two() {
             writer.finish()?;
         }
         if let Sweep::Only(keys) | Sweep::AllExcept(keys) = sweep

@@ -71,6 +71,8 @@ pub(crate) struct Table {
     pub room: Room,
     /// Whether only rows that collide are set to NULL, because a trigger or a generated column sees that value.
     pub makes_room_on_demand: bool,
+    /// Whether a foreign key refers to the table, possibly its own.
+    pub is_referenced: bool,
     /// Whether deleting a row and inserting it again could lose data: rows that refer to it, or its further
     /// columns.
     pub has_dependent_data: bool,

@@ -80,6 +80,24 @@ fn refused_rows_cost_no_statements_of_their_own() {
 
 #[test]
 #[ignore = "needs PostgreSQL"]
+fn a_snapshot_stops_copying_soon_after_its_first_refused_row() {
+    let [clean, refused] = [false, true].map(|has_fault| {
+        let mut world = open(TABLE);
+        world.in_chunk = 50;
+        let mut rows = puts(1000, usize::MAX, &[]);
+        if has_fault {
+            rows[120] = format!("0 + 120|{}", FAULTS[0]);
+        }
+        let sent = world.count_sent(&rows, true);
+        let stored = 1000 - usize::from(has_fault);
+        assert_eq!(world.query("SELECT count(*) FROM t"), [stored.to_string()]);
+        sent.copied_bytes
+    });
+    assert!(refused < clean / 4, "{refused} of {clean} bytes");
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
 fn the_results_are_the_same_for_a_role_that_may_not_use_plpgsql() {
     for writer in WRITERS {
         let results = ["", "REVOKE USAGE ON LANGUAGE plpgsql FROM PUBLIC"].map(|revoke| {

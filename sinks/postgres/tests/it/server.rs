@@ -49,6 +49,8 @@ pub struct Sent {
     pub bytes: usize,
     /// The size of the largest text parameter.
     pub max_bytes: usize,
+    /// The size of the data of all COPY statements.
+    pub copied_bytes: usize,
 }
 
 impl Sent {
@@ -262,7 +264,10 @@ impl Transaction for Open {
     fn copy_in(&self, sql: &str) -> Result<Copying, PostgresError> {
         self.server.called("copy");
         let sink = RUNTIME.block_on(self.client.copy_in(sql)).map_err(told)?;
-        Ok(Copying(RefCell::new(Box::pin(sink))))
+        Ok(Copying {
+            sink: RefCell::new(Box::pin(sink)),
+            sent: self.server.sent.clone(),
+        })
     }
 
     fn commit(self) -> Result<(), PostgresError> {
@@ -279,19 +284,23 @@ impl Transaction for Open {
     }
 }
 
-pub struct Copying(RefCell<Pin<Box<CopyInSink<Bytes>>>>);
+pub struct Copying {
+    sink: RefCell<Pin<Box<CopyInSink<Bytes>>>>,
+    sent: Arc<Mutex<Sent>>,
+}
 
 impl CopyIn for Copying {
     fn write(&self, data: &[u8]) -> Result<(), PostgresError> {
+        self.sent.lock().unwrap().copied_bytes += data.len();
         let data = Bytes::copy_from_slice(data);
         RUNTIME
-            .block_on(self.0.borrow_mut().feed(data))
+            .block_on(self.sink.borrow_mut().feed(data))
             .map_err(told)
     }
 
     fn finish(self) -> Result<u64, PostgresError> {
         RUNTIME
-            .block_on(self.0.into_inner().as_mut().finish())
+            .block_on(self.sink.into_inner().as_mut().finish())
             .map_err(told)
     }
 }
