@@ -19,6 +19,8 @@
 //!
 //! `bench verify` measures the comparison of a target with its view beside reading both.
 //!
+//! `bench growth` shows how the cost of each command and sink grows with its input.
+//!
 //! `bench secrets` measures what it costs to look for secrets in answers.
 //!
 //! `cargo xtask bench` builds what is necessary and runs this program.
@@ -32,6 +34,7 @@ mod distance;
 mod drain;
 mod embeddings;
 mod first_commit;
+mod growth;
 mod languages;
 mod latency;
 mod leased;
@@ -81,6 +84,8 @@ enum Command {
     Postgres(postgres::Arguments),
     /// Measure the Redis sink beside redis-cli and redis-py, with a real server.
     Redis(redis::Arguments),
+    /// Measure how the cost of each command and sink grows with ten times the input.
+    Growth(growth::Arguments),
     /// Measure the PostgreSQL and Redis sinks with network delay.
     Distance(distance::Arguments),
     /// Measure how soon a successor and commands get the sink of a busy worker.
@@ -173,6 +178,7 @@ async fn main() -> anyhow::Result<()> {
     let _ = mz_sink_connect::tls::crypto_provider().install_default();
     match Arguments::parse().command {
         Command::Redis(arguments) => redis::measure(&arguments).await,
+        Command::Growth(arguments) => growth::measure(&arguments).await,
         Command::Distance(arguments) => distance::measure(&arguments).await,
         Command::Takeover(arguments) => takeover::measure(&arguments).await,
         Command::Resync(arguments) => resync::measure(&arguments).await,

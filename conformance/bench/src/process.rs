@@ -1,10 +1,10 @@
 //! Measured processes. They are killed when they are dropped.
 
 use std::io::{BufRead, BufReader};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
-use anyhow::{Context, bail};
+use anyhow::{Context, bail, ensure};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
@@ -65,13 +65,22 @@ impl Process {
 
     /// Waits until the process has ended successfully, and returns what it has used.
     pub async fn finished(&mut self) -> anyhow::Result<Usage> {
-        let mut usage = self.usage()?;
-        while !self.has_succeeded()? {
+        let (status, usage) = self.ended().await?;
+        ensure!(status.success(), "a contender ended with {status}");
+        Ok(usage)
+    }
+
+    /// Waits until the process has ended, and returns its status and what it has used.
+    pub async fn ended(&mut self) -> anyhow::Result<(ExitStatus, Usage)> {
+        let mut usage = Usage::default();
+        loop {
+            if let Some(status) = self.child.try_wait()? {
+                return Ok((status, usage));
+            }
             // The usage of a process that has ended cannot be read, so keep the last one.
             usage = self.usage().unwrap_or(usage);
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
-        Ok(usage)
     }
 
     /// Sends SIGTERM, and waits until the process has ended successfully.

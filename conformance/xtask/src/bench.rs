@@ -73,6 +73,9 @@ const REPAIR: &str = "repair";
 /// The benchmark of a new process, with and without compiling its sink.
 const START: &str = "start";
 
+/// The benchmark of how costs grow with ten times the input.
+const GROWTH: &str = "growth";
+
 /// With this one, good sinks run beside components that compute without an end.
 const NEIGHBOURS: &str = "neighbours";
 
@@ -114,6 +117,7 @@ pub fn run(arguments: &[String]) -> Result<ExitCode> {
                 | QUOTAS
                 | TAKEOVER
                 | START
+                | GROWTH
         )
     ) {
         crate::setup::servers()?;
@@ -143,7 +147,7 @@ pub fn run(arguments: &[String]) -> Result<ExitCode> {
             command.env("PATH", packages::compilers()?);
             command
         }
-        Some((first, _)) if [DISTANCE, QUOTAS, REPAIR].contains(&first.as_str()) => {
+        Some((first, _)) if [DISTANCE, QUOTAS, REPAIR, GROWTH].contains(&first.as_str()) => {
             let folder = build()?;
             let mut command = Command::new(folder.join("bench"));
             command.args(arguments).arg("--binaries").arg(folder);
