@@ -1,7 +1,10 @@
 //! Compares the Redis sink with `redis-cli --pipe` and with a loop in Python, on one real server.
 //!
 //! The sink and the loop also read from the simulated Materialize in the measured time. `redis-cli` gets a
-//! file with the sink's own keys and values.
+//! file with the sink's own keys and values, in the order of the rows.
+//!
+//! A second file has the order of `KEYS`, which is that of the server's hash table. No loader knows that
+//! order, and it spares the server a cache miss for each key, so it is shown but is not the baseline.
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -86,7 +89,7 @@ pub async fn measure(arguments: &Arguments) -> Result<()> {
 }
 
 /// Prints a table. The last entrant is the baseline.
-fn print(title: &str, rows: u64, entrants: &[Entrant<'_, ()>], runs: &[Vec<Run>]) {
+fn print<B>(title: &str, rows: u64, entrants: &[Entrant<'_, B>], runs: &[Vec<Run>]) {
     println!(
         "{title:<32} {:>24} {:>18} {:>18} {:>18}",
         "rows/s", "ratio", "own CPU s", "server CPU s"
@@ -117,14 +120,41 @@ impl Bench<'_> {
         let mut command = Command::new(self.arguments.built.binaries.join("materialize-sim"));
         let (_materialize, url) = Process::server(command.args(["--bench", &rows.to_string()]))?;
         drop(self.start_sink(&self.programs[0], &url).await?);
-        let file = self.folder.join("commands");
+        let by_row = Vec::from_iter((0..rows).map(|id| format!("bench:{id}")));
+        let by_bucket: Vec<String> = self.server.query(&["KEYS", "bench:*"]).await?;
+        let baselines = [
+            (
+                self.write_commands("by-bucket", &by_bucket).await?,
+                "redis-cli --pipe, as KEYS lists",
+            ),
+            (
+                self.write_commands("by-row", &by_row).await?,
+                "redis-cli --pipe",
+            ),
+        ];
+        let entrants = Entrant::all(&self.programs, baselines);
+        let runs = self
+            .arguments
+            .lineup
+            .take_turns(&entrants, async |entrant| {
+                let (run, keys) = match entrant {
+                    // The sink also stores its checkpoint.
+                    Entrant::Sink(program) => (self.start_sink(program, &url).await?.1, rows + 1),
+                    Entrant::Baseline(file, _) => (self.pipe(file).await?, rows),
+                };
+                let found: u64 = self.server.query(&["DBSIZE"]).await?;
+                ensure!(found == keys, "{} has lost rows", entrant.name());
+                Ok(run)
+            });
+        print("a snapshot (aim 0.7)", rows, &entrants, &runs.await?);
+        Ok(())
+    }
+
+    /// Writes a file with a SET for each of these keys and its current value.
+    async fn write_commands(&self, name: &str, keys: &[String]) -> Result<PathBuf> {
+        let file = self.folder.join(name);
         let mut commands = std::io::BufWriter::new(std::fs::File::create(&file)?);
-        for keys in self
-            .server
-            .query::<Vec<String>>(&["KEYS", "bench:*"])
-            .await?
-            .chunks(10_000)
-        {
+        for keys in keys.chunks(10_000) {
             let values: Vec<String> = self
                 .server
                 .query(&[&["MGET".to_owned()], keys].concat())
@@ -139,22 +169,7 @@ impl Bench<'_> {
             }
         }
         commands.flush()?;
-        let entrants = Entrant::all(&self.programs, [((), "redis-cli --pipe")]);
-        let runs = self
-            .arguments
-            .lineup
-            .take_turns(&entrants, async |entrant| {
-                let (run, keys) = match entrant {
-                    // The sink also stores its checkpoint.
-                    Entrant::Sink(program) => (self.start_sink(program, &url).await?.1, rows + 1),
-                    Entrant::Baseline(..) => (self.pipe(&file).await?, rows),
-                };
-                let found: u64 = self.server.query(&["DBSIZE"]).await?;
-                ensure!(found == keys, "{} has lost rows", entrant.name());
-                Ok(run)
-            });
-        print("a snapshot (aim 0.65)", rows, &entrants, &runs.await?);
-        Ok(())
+        Ok(file)
     }
 
     async fn pipe(&self, commands: &Path) -> Result<Run> {
