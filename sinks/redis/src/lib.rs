@@ -11,6 +11,7 @@
 mod expiry;
 mod layout;
 mod own_keys;
+mod position;
 mod read_back;
 mod settings;
 mod sink;

@@ -6,13 +6,13 @@ use mz_sink_guest::json::push_text;
 use mz_sink_guest::redis::{Command, Redis, Reply};
 use mz_sink_guest::text::Type;
 use mz_sink_guest::{ColumnType, Error, Log, Page, ReadBack, Result, mistyped};
-use redis_fence::{Cursor, SCAN_COUNT};
-use serde::{Deserialize, Serialize};
+use redis_fence::Cursor;
 use serde_json::value::RawValue;
 
 use crate::expiry::StoredExpiry;
 use crate::layout::{Format, Layout};
 use crate::own_keys::read_some;
+use crate::position::Position;
 use crate::settings::RowFormat;
 use crate::sink::RedisSink;
 use crate::sweep;
@@ -27,37 +27,52 @@ const MAX_EXTRA: usize = 8;
 const READ_WITH_EXPIRY: &str = "local time = redis.call('TIME')
 return {redis.pcall(ARGV[1], KEYS[1]), redis.call('PTTL', KEYS[1]), time[1] * 1e3 + math.floor(time[2] / 1e3)}";
 
-#[derive(Serialize, Deserialize)]
-struct Position {
-    cursor: Cursor,
-    /// Keys that SCAN has returned, and that did not fit into the page.
-    keys: Vec<Vec<u8>>,
-}
-
 impl<H: Redis + Log> ReadBack for RedisSink<H> {
     fn rows(&mut self, view: usize, after: Option<&[u8]>, max: u32) -> Result<Page> {
         let layout = &self.layouts[view];
         let max = max.max(1) as usize;
-        let mut position = after.map_or_else(
-            || {
-                Ok(Position {
-                    cursor: sweep::start(),
-                    keys: Vec::new(),
-                })
-            },
-            serde_json::from_slice,
-        )?;
-        // SCAN can return more than it is asked for.
-        let wanted = max.div_ceil(2);
-        while position.keys.len() < wanted {
-            let count = (wanted - position.keys.len()).clamp(16, SCAN_COUNT);
-            let Some(keys) =
-                sweep::scan(&self.store, &layout.pattern, &mut position.cursor, count)?
-            else {
-                break;
-            };
-            position.keys.extend(keys);
+        let is_first = after.is_none();
+        let mut position = after.map_or_else(|| Ok(Position::start()), serde_json::from_slice)?;
+        let mut rows = vec![b'['];
+        if is_first && layout.expiry.is_set() {
+            serde_json::to_writer(&mut rows, &self.expiry_declaration(layout)?)?;
         }
+        let scan = |cursor: &mut Cursor, count| {
+            sweep::scan(&self.store, &layout.pattern, cursor, count).map(Option::unwrap_or_default)
+        };
+        loop {
+            position.fill(max, is_first, scan)?;
+            let has_rows = self.push_rows(layout, &mut position, max, &mut rows)?;
+            // The host takes the declarations from the first row of the first page.
+            if has_rows || !is_first || position.is_at_end() {
+                break;
+            }
+        }
+        rows.push(b']');
+        let is_last = position.is_at_end();
+        // After a takeover, also one during the comparison, these are the rows of another sink.
+        if is_first || is_last {
+            self.store.check_not_displaced()?;
+        }
+        Ok(Page {
+            rows: String::from_utf8_lossy(&rows).into_owned(),
+            next: (!is_last)
+                .then(|| serde_json::to_vec(&position))
+                .transpose()?,
+        })
+    }
+}
+
+impl<H: Redis> RedisSink<H> {
+    /// Reads up to `max` keys of `position`, and appends those that hold a row to an open JSON
+    /// array. Returns whether there was such a key.
+    fn push_rows(
+        &self,
+        layout: &Layout,
+        position: &mut Position,
+        max: usize,
+        rows: &mut Vec<u8>,
+    ) -> Result<bool> {
         let name = if layout.format == Format::Row(RowFormat::Hash) {
             "HGETALL"
         } else {
@@ -71,10 +86,6 @@ impl<H: Redis + Log> ReadBack for RedisSink<H> {
                 Command::new(name).arg(key)
             }
         })?;
-        let mut rows = vec![b'['];
-        if after.is_none() && layout.expiry.is_set() {
-            serde_json::to_writer(&mut rows, &self.expiry_declaration(layout)?)?;
-        }
         let mut declarations = Some(declarations(layout));
         for (key, reply) in position.keys.drain(..replies.len()).zip(replies) {
             let (reply, expiry) = if layout.expiry.is_set() {
@@ -93,28 +104,15 @@ impl<H: Redis + Log> ReadBack for RedisSink<H> {
                 continue;
             };
             rows.extend((rows.len() > 1).then_some(b','));
-            row.push(layout, expiry, &mut rows);
+            row.push(layout, expiry, rows);
             if let Some(members) = declarations.take() {
                 rows.pop();
                 rows.extend(format!(",{members}}}").bytes());
             }
         }
-        rows.push(b']');
-        let is_last = position.cursor.is_none() && position.keys.is_empty();
-        // After a takeover, also one during the comparison, these are the rows of another sink.
-        if after.is_none() || is_last {
-            self.store.check_not_displaced()?;
-        }
-        Ok(Page {
-            rows: String::from_utf8_lossy(&rows).into_owned(),
-            next: (!is_last)
-                .then(|| serde_json::to_vec(&position))
-                .transpose()?,
-        })
+        Ok(declarations.is_none())
     }
-}
 
-impl<H: Redis> RedisSink<H> {
     /// Tells `verify` which rows may be missing.
     fn expiry_declaration(&self, layout: &Layout) -> Result<serde_json::Value> {
         let owner = self.store.owner()?;

@@ -41,7 +41,7 @@ pub use ownership::{ExpiryRule, Owner};
 pub use pattern::{Pattern, split_template};
 pub use receipt::Receipt;
 pub use shape::Shape;
-pub use store::{Cursor, FULL_SCAN_COUNT, KEY_PREFIX, SCAN_COUNT, Store};
+pub use store::{Cursor, FULL_SCAN_COUNT, KEY_PREFIX, Store};
 pub use stored_layout::{KeyColumn, StoredLayout, ValueFormat};
 pub use stream_loss::StreamCheck;
 pub use write::Write;

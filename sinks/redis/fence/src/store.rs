@@ -36,9 +36,9 @@ const CLUSTER_COMMANDS: [&str; 4] = ["+get", "+set", "+time", "+hdel"];
 pub(crate) const READ_PEERS: &str = "%R~mz-wasm-sink:*";
 
 /// How many keys the server examines in one SCAN.
-pub const SCAN_COUNT: usize = 1000;
+pub(crate) const SCAN_COUNT: usize = 1000;
 
-/// [`SCAN_COUNT`] for a scan of the whole database, which takes a round trip for each page. A page
+/// The COUNT for a scan of the whole database, which takes a round trip for each page. A page
 /// blocks the server for about as long as a piece.
 pub const FULL_SCAN_COUNT: usize = 5000;
 

@@ -10,6 +10,7 @@ mod ownership;
 mod pipelining;
 mod proxy;
 mod released_acl;
+mod scans;
 mod shared_prefix;
 mod sink;
 mod streams;
