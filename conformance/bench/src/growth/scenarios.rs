@@ -42,7 +42,8 @@ pub const ALL: &[Scenario] = &[
     Scenario {
         name: "repair",
         sinks: Sink::STORES,
-        size: rows_or_events,
+        // The OpenSearch emulator is too slow for a large repair.
+        size: |sink, rows| rows / if sink == Sink::OpenSearch { 10 } else { 1 },
         unit: "rows",
         run: |site, rows| Box::pin(repair(site, rows, 0)),
     },

@@ -4,8 +4,8 @@ use std::fmt::Write as _;
 
 use mz_sink_guest::redis::Command;
 
-/// Packing spares the server the parsing of each argument, but makes Lua hash each byte twice. It saves a
-/// tenth of the server's time for values of 200 bytes, and costs a sixth for values of 2,000.
+/// Packing spares the server the parsing of each argument, but makes Lua hash each byte twice. It saves
+/// up to a tenth of the server's time for values of 200 bytes, and costs a sixth for values of 2,000.
 const MAX_PACKED_MEAN_BYTES: usize = 384;
 const MIN_PACKED_STRINGS: usize = 100;
 
