@@ -8,9 +8,6 @@ end
 local function apply(plan, at)
   local KEYS, ARGV, byte = KEYS, ARGV, string.byte -- locals avoid a table lookup for each use
   local strings, n, only = {}, 0, not string.find(plan, '[^S]') and 83
-  if byte(plan) == 99 then -- c, which begins the format of packed strings
-    ARGV, at, only = {struct.unpack(plan, ARGV[at])}, 1, 83
-  end
   for k = 2, #KEYS do
     local op, key = only or byte(plan, k - 1), KEYS[k]
     if op == 83 then -- S
