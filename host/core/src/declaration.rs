@@ -46,6 +46,8 @@ pub struct Declaration {
     pub ignores_response_bodies: Condition,
     /// When the sink gets a duplicated key as a delete with count 2.
     pub key_violations: Condition,
+    /// When the event sink sends nothing for the first snapshot of a view.
+    pub omits_first_snapshots: Condition,
     /// When a repair offers its puts before it claims the sink.
     pub prepares_repairs: Condition,
     /// When the sink gets each change with its previous row.
@@ -125,6 +127,7 @@ impl Declaration {
             diagnoses_runs: condition("mz:diagnoses-runs"),
             ignores_response_bodies: condition("mz:ignores-response-bodies"),
             key_violations: condition("mz:key-violations"),
+            omits_first_snapshots: condition("mz:omits-first-snapshots"),
             prepares_repairs: condition("mz:prepares-repairs"),
             previous_rows: condition(PREVIOUS_ROWS),
             replays_snapshots: condition("mz:replays-snapshots"),

@@ -87,6 +87,8 @@ pub struct Plan {
     pub duplicates: BTreeMap<u32, DuplicateKeys>,
     /// The load to which the batch's snapshots belong, if the sink can continue an interrupted one.
     pub load: Option<Load>,
+    /// Whether the batch has nothing but snapshots of added views that the sink omits.
+    pub is_omitted: bool,
 }
 
 /// How a write updates the ledger.

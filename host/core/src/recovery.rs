@@ -11,12 +11,14 @@
 //! frontiers, and records the result in the checkpoint before writing the first row. The `check`
 //! and `status` commands predict that second decision from the stored checkpoint.
 
+mod addition;
 mod decision;
 mod forecast;
 mod spec;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use addition::{is_known_view, replaces_view};
 pub use decision::{Cause, LedgerState, Recovery, Timing, decide};
 pub use forecast::Forecast;
 pub use spec::{DEFAULT_HOLD_LIMIT, Runner, SinkSpec};

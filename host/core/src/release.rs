@@ -60,6 +60,8 @@ pub struct Held {
     /// The time at which the snapshot is read, and the later time that it represents. See
     /// [`Self::read_early`].
     read_early: Option<(Timestamp, Timestamp)>,
+    /// The earlier timestamp that the rows of the snapshot get. See [`Self::backdate_snapshot`].
+    snapshot_date: Option<Timestamp>,
     /// The timestamp of the first progress row, once that row has arrived.
     as_of: Option<Timestamp>,
     /// Whether the stream began at the maximum timestamp, as a view of constants does.
@@ -116,6 +118,7 @@ impl Held {
             boundary: None,
             end: CLOSED,
             read_early: None,
+            snapshot_date: None,
             as_of: None,
             is_constant: false,
             announced: 0,
@@ -170,6 +173,18 @@ impl Held {
     /// change between the two times is an error. Call this before the first row.
     pub(crate) fn read_early(&mut self, read_at: Timestamp, as_of: Timestamp) {
         self.read_early = Some((read_at, as_of));
+    }
+
+    /// Gives the rows of the snapshot the earlier timestamp `date`. Call this before the first row.
+    pub(crate) fn backdate_snapshot(&mut self, date: Timestamp) {
+        self.snapshot_date = Some(date);
+    }
+
+    /// Lets a cut of other views' snapshots at `as_of` pass this view, which has no subscription. The
+    /// caller must not advance the committed frontier with that cut.
+    pub(crate) fn leave_unread(&mut self, as_of: Timestamp) {
+        self.as_of = Some(as_of);
+        self.frontier = as_of.saturating_add(1);
     }
 
     /// Decodes one row of the stream, and buffers the change or advances the frontier.
@@ -246,6 +261,12 @@ impl Held {
                 Role::Substitute(ordinal) => ordinal,
                 _ => decoder.ordinal(row, self.next_ordinal, &mut self.buckets)?,
             };
+        }
+        if let Some(date) = self.snapshot_date
+            && self.in_snapshot(time)
+            && let Some(timestamp) = self.open.timestamps.last_mut()
+        {
+            *timestamp = date;
         }
         self.next_ordinal = self.next_ordinal.saturating_add(1);
         self.last = time;

@@ -236,6 +236,12 @@ pub fn logger(
             "there is no checkpoint, so this sink is starting from scratch with all current rows{}",
             state.earlier_sinks()
         ),
+        Notice::StartingWithoutSnapshot => tracing::warn!(
+            %sink_id,
+            "nothing is committed, so this sink is starting from scratch: it omits the snapshot of the \
+             current rows, and sends only later changes{}",
+            state.earlier_sinks()
+        ),
         Notice::Margin {
             object,
             margin_ms,
@@ -408,6 +414,12 @@ fn object_changed(sink_id: &str, object: &str, change: &Change) {
         Change::Added => {
             tracing::info!(%sink_id, %object, "a view was added: taking a snapshot of it")
         }
+        Change::AddedWithoutSnapshot { .. } => tracing::info!(
+            %sink_id,
+            %object,
+            "a view was added: the sink {}",
+            Recovery::Snapshot.effect_after(std::slice::from_ref(change))
+        ),
         Change::Removed => {
             tracing::warn!(%sink_id, %object, "a view was removed: any of its rows that remain in the target are no longer updated")
         }

@@ -41,6 +41,8 @@ pub fn resolve(config: &Config, inspection: &Inspection) -> SinkSpec {
         pairs_rows: previous_rows::pairs_rows(config, inspection),
         restarts_snapshots: false,
         stores_state: declaration.stores_state.holds(&config.sink),
+        omits_first_snapshots: declaration.omits_first_snapshots.holds(&config.sink)
+            && mode.sends_events(),
         is_volatile: declaration.volatile.holds(&config.sink) && !mode.sends_events(),
     }
 }

@@ -30,6 +30,7 @@ const PERMISSION: &str = "pubsub.topics.publish";
 #[schemars(extend("mz:typed-values" = true))]
 #[schemars(extend("mz:schema-changes" = true, "mz:replays-snapshots" = true))]
 #[schemars(extend("mz:tracks-progress" = true, "mz:diagnoses-runs" = true))]
+#[schemars(extend("mz:omits-first-snapshots" = { "snapshot": "ignore" }))]
 #[schemars(extend("mz:previous-rows" = { "event_format": ["before-after", "debezium", "cloudevents"] }))]
 pub struct Settings {
     /// The topic, as `projects/PROJECT/topics/TOPIC`.

@@ -31,6 +31,7 @@ const PULL_BYTES: u32 = 1 << 20;
 #[schemars(extend("mz:singleton-key" = true))]
 #[schemars(extend("mz:typed-values" = true))]
 #[schemars(extend("mz:schema-changes" = true, "mz:replays-snapshots" = true))]
+#[schemars(extend("mz:omits-first-snapshots" = { "snapshot": "ignore" }))]
 #[schemars(extend("mz:previous-rows" = { "event_format": ["before-after", "debezium", "cloudevents"] }))]
 pub struct Settings {
     /// The name of the Redis connection. `main` refers to `[capabilities.redis.main]`.

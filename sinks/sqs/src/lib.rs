@@ -30,6 +30,7 @@ const MAX_BYTES: usize = 1 << 20;
 #[schemars(extend("mz:typed-values" = true))]
 #[schemars(extend("mz:schema-changes" = true, "mz:replays-snapshots" = true))]
 #[schemars(extend("mz:tracks-progress" = true, "mz:diagnoses-runs" = true))]
+#[schemars(extend("mz:omits-first-snapshots" = { "snapshot": "ignore" }))]
 #[schemars(extend("mz:previous-rows" = { "event_format": ["before-after", "debezium", "cloudevents"] }))]
 pub struct Settings {
     /// The URL of the queue, such as `https://sqs.eu-west-1.amazonaws.com/123456789012/orders.fifo`.

@@ -231,6 +231,9 @@ pub enum CatalogError {
         /// The frontier from which the object must advance before the snapshot can be taken.
         frontier: u64,
     },
+    /// The object takes the place of a removed view in a sink that omits first snapshots, and lacks the
+    /// history since the last commit.
+    ReplacementLacksHistory(String),
     /// The catalog lists no shard for the object. This is normal for a moment after its creation.
     NoStorage(String),
     /// The checkpoint says that the object can never change again, but the catalog reports that it

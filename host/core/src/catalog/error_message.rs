@@ -306,6 +306,18 @@ impl CatalogError {
                 "the frontier of {object} is not advancing from {frontier}: another snapshot for an \
                  event sink has to wait until it advances"
             )),
+            Self::ReplacementLacksHistory(object) => Message::new(format!(
+                "{object} takes the place of a removed view, and its history does not reach back to \
+                 the last commit, so omitting its snapshot would lose the changes since then"
+            ))
+            .advise_with(
+                "for one run, set {} to send all of its rows, or {} to omit them. To lose and repeat \
+                 nothing, run the sink with both views before you remove the old one",
+                [
+                    assign("sink.snapshot", "\"send\""),
+                    assign("source.on_history_loss", "\"skip-to-now\""),
+                ],
+            ),
             Self::NoStorage(name) => {
                 Message::new(format!("the catalog lists no storage for {name} yet")).advise(SOON)
             }

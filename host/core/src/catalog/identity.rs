@@ -45,6 +45,11 @@ pub enum Change {
     OtherViewReturned,
     /// The view was added to the sink.
     Added,
+    /// The view was added to a sink that omits its first snapshot.
+    AddedWithoutSnapshot {
+        /// Whether the view starts at the sink's last commit, rather than at the present.
+        has_history: bool,
+    },
     /// The view was removed from the sink.
     Removed,
     /// The object or its columns changed, and the schema policy lets the sink adopt the change.
@@ -92,6 +97,7 @@ impl Reconciled {
                     | Change::Respelled
                     | Change::OtherViewReturned
                     | Change::Added
+                    | Change::AddedWithoutSnapshot { .. }
                     | Change::Followed {
                         takes_snapshot: true,
                         ..

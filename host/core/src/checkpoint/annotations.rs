@@ -82,6 +82,14 @@ pub struct Annotations {
     /// and a leased sink writes its other views again.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) removed: BTreeSet<String>,
+    /// Whether a view was removed together with the addition of views whose omitted snapshots have not
+    /// been committed.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) replaces_view: bool,
+    /// By view name, the frontier at which a view's changes begin, while that is beyond the committed
+    /// frontier. The view's omitted snapshot was read just below it.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) starts: BTreeMap<String, Frontier>,
     /// The timestamp of each view's last snapshot, recorded under the diff envelope. A snapshot
     /// supersedes the view's earlier dead letters.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
@@ -139,6 +147,7 @@ impl Annotations {
         let awaits_snapshot = |name: &String| awaiting.clone().any(|view| view.name == *name);
         next.accepted.retain(|name, _| awaits_snapshot(name));
         next.snapshots.retain(|name, _| is_listed(name));
+        next.starts.retain(|name, _| is_listed(name));
         next.replayed.retain(|name, _| is_listed(name));
         next.replace.retain(|name, _| is_listed(name));
         if settings.component.is_some() && settings.component != self.component {

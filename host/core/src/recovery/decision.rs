@@ -110,11 +110,17 @@ impl SinkSpec {
 impl Recovery {
     /// Like [`Self::effect`], for a view that has these `changes`.
     pub fn effect_after(self, changes: &[Change]) -> &'static str {
-        let of_swap = changes.iter().find_map(|change| match change {
+        let specific = changes.iter().find_map(|change| match change {
             Change::Swapped { effect, .. } if self == Self::Resync => Some(*effect),
+            Change::AddedWithoutSnapshot { has_history: true } => {
+                Some("omits its snapshot, and sends its changes since the last commit")
+            }
+            Change::AddedWithoutSnapshot { has_history: false } => {
+                Some("omits its snapshot, and sends its changes from now on")
+            }
             _ => None,
         });
-        of_swap.unwrap_or(self.effect())
+        specific.unwrap_or(self.effect())
     }
 
     /// Describes the recovery as a verb phrase, for messages such as "a run resumes after the last

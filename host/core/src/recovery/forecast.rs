@@ -154,8 +154,11 @@ impl<'a> Forecast<'a> {
     /// Predicts the recovery of each view for a session that starts now.
     pub fn next_start(&self, stored: &Checkpoint, views: &[View]) -> Vec<Prediction> {
         let both = self.objects.iter().zip(views);
-        let mut all: Vec<_> = both
-            .map(|(found, view)| self.predict(stored, found, view))
+        let current: Vec<_> = both
+            .map(|(found, view)| found.object.identity(view, self.config.envelope))
+            .collect();
+        let mut all: Vec<_> = (views.iter().enumerate())
+            .map(|(index, view)| self.predict(stored, &current, index, view))
             .collect();
         let from = stored.frontier.unwrap_or_default();
         let is_reread = |prediction: &Prediction| {
@@ -177,9 +180,17 @@ impl<'a> Forecast<'a> {
         all
     }
 
-    fn predict(mut self, stored: &Checkpoint, found: &ResolvedObject, view: &View) -> Prediction {
+    fn predict(
+        mut self,
+        stored: &Checkpoint,
+        current: &[ViewIdentity],
+        index: usize,
+        view: &View,
+    ) -> Prediction {
+        let found = &self.objects[index];
         let schema = &self.spec.schema;
         let mut now = schema.reconcile(stored, &found.object, view.clone(), self.config)?;
+        self.classify_addition(stored, current, index, &mut now)?;
         let mut cause = self.classify(stored, &mut now);
         let Some(from) = stored.frontier else {
             return Ok((cause, self.decide(Cause::Requested, 0), now.changes));
@@ -195,7 +206,8 @@ impl<'a> Forecast<'a> {
         if self.decide(cause, from) == Recovery::Resume {
             found.object.check_resumable(from, &stored.views)?;
             let read = found.object.frontiers.map_or(0, |frontiers| frontiers.read);
-            if resume_as_of(from) < read && from != CLOSED {
+            let start = stored.annotations().starts.get(&view.name).copied();
+            if resume_as_of(start.unwrap_or(from).max(from)) < read && from != CLOSED {
                 cause = Cause::HistoryLost;
             }
         }
@@ -203,6 +215,6 @@ impl<'a> Forecast<'a> {
     }
 }
 
-fn is_behind(found: &ResolvedObject, from: Frontier) -> bool {
+pub(super) fn is_behind(found: &ResolvedObject, from: Frontier) -> bool {
     from == CLOSED || found.object.check_reached(from).is_err()
 }

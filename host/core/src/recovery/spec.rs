@@ -59,6 +59,8 @@ pub struct SinkSpec {
     pub restarts_snapshots: bool,
     /// Whether the receiver of an event sink keeps the latest row of each key.
     pub stores_state: bool,
+    /// Whether the event sink sends nothing for the first snapshot of a view.
+    pub omits_first_snapshots: bool,
     /// Whether the target can lose its rows together with the checkpoint, as a cache can. This is
     /// never set for an event sink, whose lost events may already have been consumed.
     pub is_volatile: bool,
@@ -87,6 +89,7 @@ impl SinkSpec {
             pairs_rows: false,
             restarts_snapshots: false,
             stores_state: false,
+            omits_first_snapshots: false,
             is_volatile: false,
         }
     }

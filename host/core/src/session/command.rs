@@ -408,6 +408,8 @@ pub enum Notice {
     LedgerRebuilt,
     /// An event sink has found no checkpoint.
     StartingAfresh,
+    /// An event sink that omits first snapshots has committed nothing yet.
+    StartingWithoutSnapshot,
     /// An earlier worker has announced the first snapshot, but there is no ledger.
     FirstSnapshotForgotten,
     /// A read starts without a memory reservation, because its history could expire while it waits

@@ -13,6 +13,7 @@ use crate::catalog::{CatalogError, Change, EarlierKey, Reconciled};
 use crate::checkpoint::{Checkpoint, ViewIdentity};
 use crate::ledger::GapCause;
 use crate::owner::Origin;
+use crate::recovery::is_known_view;
 use crate::spelling;
 use crate::types::{Frontier, View};
 
@@ -177,8 +178,11 @@ impl Session {
         let returns = |view: &Reconciled| annotations.removed.contains(&view.view.name);
         let is_leased = self.spec.schema.leased_target().is_some();
         let has_late_deletes = is_leased && current.iter().any(returns);
-        for view in &mut current {
-            self.reader.forecast().classify(stored, view);
+        let identities = Vec::from_iter(current.iter().map(|view| view.identity.clone()));
+        for (index, view) in current.iter_mut().enumerate() {
+            let forecast = self.reader.forecast();
+            forecast.classify_addition(stored, &identities, index, view)?;
+            forecast.classify(stored, view);
             let respells =
                 |current| spelling::respells(&view.view, self.config.envelope, recorded, current);
             let is_stale = is_superseded || has_late_deletes || release.is_some_and(respells);
@@ -200,11 +204,7 @@ impl Session {
         }
         // An event sink may omit the snapshot of a view that the checkpoint lacks. That of a view
         // that is renamed or comes back replaces pending changes, so the claim already lists it.
-        let is_known = |new: &&ViewIdentity| {
-            let is_same = |old: &ViewIdentity| old.id == new.id || old.object == new.object;
-            annotations.removed.contains(&new.name) || admission.removed.iter().any(is_same)
-        };
-        let known = current.iter().map(|view| &view.identity).filter(is_known);
+        let known = (identities.iter()).filter(|view| is_known_view(stored, &identities, view));
         let mut previous = stored.views.clone();
         if self.spec.sends_events() {
             previous.extend(known.cloned());

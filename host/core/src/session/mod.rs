@@ -501,6 +501,12 @@ impl Session {
             return Ok(());
         }
         self.reader.expired.recorded_until = self.writer.ledger_latest();
+        self.reader.expired.starts = self.writer.starts();
+        if let Some(from) = from
+            && !self.writer.omitted_views().is_empty()
+        {
+            return self.omit_snapshots(from);
+        }
         let views = self.writer.views();
         self.reader.begin(from, views, &mut self.cx);
         Ok(())

@@ -15,6 +15,7 @@ mod duplicates;
 mod failure;
 mod gaps;
 mod names;
+mod omission;
 mod rebuild;
 mod resolve;
 mod retry;
@@ -35,7 +36,7 @@ use super::{Context, Now, SessionConfig, SessionError};
 use crate::catalog::ResolvedObject;
 use crate::cut::{self, Taken};
 use crate::recovery::{Forecast, SinkSpec};
-use crate::release::{Held, STREAMED, Segment};
+use crate::release::{Held, STREAMED, Segment, resume_as_of};
 use crate::types::{Frontier, Timestamp, View};
 use admission::Estimates;
 use backlog::Backlog;
@@ -119,6 +120,8 @@ pub(super) struct Reader {
     pub(super) expired: Expired,
     loads: Loads,
     rebuild: Rebuild,
+    /// The frontier at which the snapshots that are being read will commit, if they are omitted.
+    omits_at: Option<Frontier>,
     estimates: Estimates,
 }
 
@@ -143,6 +146,7 @@ impl Reader {
             expired: Expired::default(),
             loads: Loads::default(),
             rebuild: Rebuild::default(),
+            omits_at: None,
             estimates: Estimates::default(),
             spec,
             config,
@@ -352,7 +356,11 @@ impl Reader {
                 self.end_load(cx);
             }
         }
+        if let Some(frontier) = self.omits_at {
+            reload.omitted_below = Some(std::mem::replace(&mut taken.upper, frontier));
+        }
         let lower = match taken.snapshot_at {
+            _ if self.omits_at.is_some() => resume_as_of(taken.upper),
             Some(as_of) if taken.snapshot_of.len() == self.backlog.held.len() => as_of,
             Some(as_of) => self.backlog.lower.unwrap_or(0).min(as_of),
             None => self.backlog.lower.unwrap_or(0),
@@ -362,6 +370,7 @@ impl Reader {
             self.expired.take(&taken.snapshot_of, &mut reload);
         }
         self.take_duplicates(&taken, &mut reload, cx);
+        self.end_omission(cx);
         Some((taken, lower, reload))
     }
 

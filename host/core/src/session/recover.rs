@@ -1,11 +1,14 @@
 //! Executes the [recovery decision](crate::recovery) for views that cannot resume, and records it
 //! in the checkpoint before any of their rows are written.
 
+use std::collections::BTreeSet;
+
 use super::command::Notice;
 use super::reader::first_resync_time;
 use super::{Session, SessionError};
 use crate::ledger::GapCause;
 use crate::recovery::{Cause, LedgerState, Recovery};
+use crate::release::resume_as_of;
 use crate::types::{Envelope, Frontier};
 
 impl Session {
@@ -71,6 +74,29 @@ impl Session {
         let expired = &self.reader.expired;
         let resyncs = expired.resyncs().into_keys().collect();
         self.writer.announce(expired.snapshots(), &resyncs, cx)
+    }
+
+    /// Starts reading the omitted snapshots of added views, once an earlier one has committed.
+    pub(super) fn omit_snapshots(&mut self, from: Frontier) -> Result<(), SessionError> {
+        if !self.writer.is_ready() {
+            return Ok(());
+        }
+        let omitted = self.writer.omitted_views().into_iter();
+        let (retained, late): (BTreeSet<_>, BTreeSet<_>) =
+            omitted.partition(|view| self.reader.retains(*view, from));
+        if let Some(view) = late.first()
+            && self.writer.replaces_view()
+        {
+            self.reader.forecast().check_late_replacement(*view)?;
+        }
+        let views = self.writer.views();
+        if retained.is_empty() {
+            self.reader.omit(late, from, None, views, &mut self.cx);
+        } else {
+            let read_at = Some(resume_as_of(from));
+            self.reader.omit(retained, from, read_at, views, &mut self.cx);
+        }
+        Ok(())
     }
 
     pub(super) fn rebuild_if_due(&mut self) {

@@ -1,6 +1,7 @@
 //! The half of the session that talks to the sink. It opens the sink, claims an epoch, writes
 //! batches, and reads the checkpoint back when the outcome of a write is unknown.
 
+mod additions;
 mod attempt;
 mod defer;
 mod ledger;

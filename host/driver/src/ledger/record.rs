@@ -221,6 +221,8 @@ impl Ledger {
         }
         match plan.mode {
             Mode::Append if !manifest.belongs_to(tag) => Err(MISMATCHED),
+            // An omitted snapshot starts a new table, which has no entries to outrank.
+            Mode::Append if plan.is_omitted => Ok(()),
             Mode::Append if is_versioned && write.info.upper <= manifest.latest + 1 => {
                 Err(Error::Outdated(
                     "the ledger has entries that are newer than the rows that were read",
@@ -274,6 +276,15 @@ impl Ledger {
         let view = &write.views[index as usize];
         let mut layout = Layout::of(view, self.envelope);
         let mut stored = self.log.manifest.tables.get(&view.name).cloned();
+        if plan.is_omitted {
+            if !write.info.snapshot_of.contains(&index) {
+                // The view is not read, and may still await a resync or a snapshot.
+                let is_removed = self.log.manifest.removed.contains(&view.name);
+                return Ok(if is_removed { None } else { stored });
+            }
+            // An interrupted attempt has sent nothing.
+            pending.has_rewritten |= stored.take().is_some();
+        }
         if let Some(table) = &mut stored {
             pending.has_rewritten |= self.evolve(table, reader, write, plan, index).await?;
         }

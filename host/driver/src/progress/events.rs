@@ -131,7 +131,7 @@ impl Progress {
             }
             Notice::ObjectChanged { object, change } => {
                 let action = match change {
-                    Change::Added => "Added",
+                    Change::Added | Change::AddedWithoutSnapshot { .. } => "Added",
                     Change::Removed => "Removed",
                     Change::NewColumns { .. } => "Ignored new columns of",
                     _ => "Followed a change of",

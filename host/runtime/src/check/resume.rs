@@ -22,9 +22,13 @@ pub fn check_checkpoint(
     });
     let ok = |text: &str| Finding::ok("checkpoint", "", text);
     let bad = |level, message: Message| Finding::new("checkpoint", "", level, message);
+    let beginning = if forecast.spec.omits_first_snapshots {
+        "omits the snapshot, and sends only later changes"
+    } else {
+        "begins with a snapshot"
+    };
     let Some(stored) = stored else {
-        let text = "none yet: a run begins with a snapshot";
-        let mut findings = vec![ok(text)];
+        let mut findings = vec![ok(&format!("none yet: a run {beginning}"))];
         findings.extend(over);
         return (findings, None);
     };
@@ -70,9 +74,7 @@ pub fn check_checkpoint(
         };
         findings.push(match (predicted, found.frontier) {
             (Err(error), _) => Finding::new("resume", &name, Level::Error, error.message()),
-            (Ok((Cause::Nothing, ..)), None) => {
-                Finding::ok("resume", &name, "begins with a snapshot")
-            }
+            (Ok((Cause::Nothing, ..)), None) => Finding::ok("resume", &name, beginning),
             (Ok((cause, recovery, changes)), from) => {
                 explain(object, from.unwrap_or_default(), cause, recovery, &changes)
             }
@@ -82,7 +84,7 @@ pub fn check_checkpoint(
         findings.extend(over);
     }
     findings.push(match found.frontier {
-        None => ok("nothing is committed yet: a run begins with a snapshot"),
+        None => ok(&format!("nothing is committed yet: a run {beginning}")),
         Some(CLOSED) => ok("everything is committed, and the views can never change"),
         Some(frontier) if config.up_to.is_some_and(|up_to| up_to <= frontier) => {
             let text = Message::new(format!(
@@ -133,7 +135,7 @@ fn explain(
         ),
         (Cause::Interrupted, _) => "its resync was interrupted".into(),
         (Cause::Rewound, _) => "another view is behind the last commit".into(),
-        (_, Some(Change::Added)) => "it was added to the sink".into(),
+        (_, Some(Change::Added | Change::AddedWithoutSnapshot { .. })) => "it was added to the sink".into(),
         (_, Some(Change::SnapshotAsked)) => "a snapshot was requested or interrupted".into(),
         (_, Some(Change::Followed { difference, .. } | Change::Swapped { difference, .. })) => {
             format!("it has changed ({difference})")

@@ -70,6 +70,11 @@ impl Reader {
                 }
                 return self.wait_until_healthy(error, cx);
             }
+            // No delivered view has lost anything, and the next attempt reads at the present.
+            ErrorClass::HistoryLost if let Some(from) = self.omits_at => {
+                self.expired.record_loss(view, from);
+                true
+            }
             ErrorClass::HistoryLost if self.rereads_held(view) => {
                 // Views under a hold lose their history together, so recover all of them at once.
                 let before = self.expired.all();

@@ -34,6 +34,8 @@ pub(in crate::session) struct Expired {
     losses: BTreeMap<usize, Frontier>,
     /// The newest timestamp in the ledger, or `None` if the ledger is not valid.
     pub(in crate::session) recorded_until: Option<Timestamp>,
+    /// The frontier at which a view's changes begin, if it was added without a snapshot.
+    pub(in crate::session) starts: BTreeMap<usize, Frontier>,
     /// The first snapshot timestamp that this worker held after claiming the sink. Without a
     /// ledger, a repeated snapshot for an event sink must use a later timestamp.
     pub(super) first_held: Option<Timestamp>,
@@ -66,6 +68,11 @@ impl Expired {
 
     pub(in crate::session) fn has_skips(&self) -> bool {
         self.skips.iter().any(|view| !self.contains(*view))
+    }
+
+    /// Returns the frontier from which `view` resumes, if the sink resumes from `from`.
+    pub(super) fn start_of(&self, view: usize, from: Frontier) -> Frontier {
+        self.starts.get(&view).map_or(from, |start| from.max(*start))
     }
 
     /// Records that the history of `view` does not reach `from`. Returns true if that was not known.

@@ -36,12 +36,13 @@ impl Reader {
             let committed = if self.expired.contains(view) {
                 present
             } else {
-                from.or(present)
+                from.map(|from| self.expired.start_of(view, from)).or(present)
             };
             self.report_margin(found, frontiers, committed, cx);
         }
         self.views = views;
         self.backlog.lower = from;
+        self.omits_at = None;
         self.retries.has_worked |= from.is_some();
         let all = 0..self.streams.len();
         // The committed frontier of scheduled views is their next refresh, which lies in the future
@@ -237,13 +238,15 @@ impl Reader {
         let as_of = read_at.map(|time| time.max(earliest));
         let starts: Vec<_> = (0..self.streams.len())
             .map(|view| match (as_of, plan.from) {
-                (None, Some(from)) if !plan.snapshots.contains(&view) => Start::Resume(from),
+                (None, Some(from)) if !plan.snapshots.contains(&view) => {
+                    Start::Resume(self.expired.start_of(view, from))
+                }
                 (None, _) => Start::Snapshot,
                 (Some(as_of), _) if plan.snapshots.contains(&view) => Start::SnapshotAt(as_of),
                 (Some(as_of), _) if plan.skips.contains(&view) => {
                     Start::Resume(as_of.saturating_add(1))
                 }
-                (Some(as_of), from) => Start::Resume(from.unwrap_or(as_of)),
+                (Some(as_of), from) => Start::Resume(self.expired.start_of(view, from.unwrap_or(as_of))),
             })
             .collect();
         let snapshot_at = if plan.snapshots.is_empty() {
@@ -258,16 +261,21 @@ impl Reader {
                 self.backlog.held[*view].read_early(read_at, earliest);
             }
         }
+        if let Some((from, as_of)) = self.omits_at.zip(as_of) {
+            self.isolate_snapshots(plan, from, as_of);
+        }
         if plan.is_streamed
             && let Some((read_at, as_of)) = read_at.zip(as_of)
         {
-            self.start_load(plan, read_at, as_of);
+            let dated = self.omits_at.map_or(as_of, resume_as_of);
+            self.start_load(plan, read_at, dated);
         }
         let sizes = (0..starts.len()).map(|view| plan.sizes.of(view).map(|size| size.bytes));
         self.estimates.snapshot_bytes = sizes.collect();
         let mut loading = VecDeque::new();
         for (view, start) in starts.into_iter().enumerate() {
             match start {
+                Start::Resume(_) if self.omits_at.is_some() => {}
                 Start::Resume(_) => self.subscribe(view, start, cx),
                 Start::Snapshot | Start::SnapshotAt(_) => loading.push_back(view),
             }

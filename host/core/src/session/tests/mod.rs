@@ -454,6 +454,7 @@ impl Script {
                     Change::Refollowed { from, to } => format!("refollowed {from} to {to}"),
                     Change::SnapshotAsked => "snapshot asked".into(),
                     Change::Added
+                    | Change::AddedWithoutSnapshot { .. }
                     | Change::Removed
                     | Change::Respelled
                     | Change::OtherViewReturned

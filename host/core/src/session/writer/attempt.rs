@@ -9,6 +9,7 @@ use crate::cut::Taken;
 use crate::ledger::Mode;
 use crate::other_rows;
 use crate::planted::{self, Planted};
+use crate::recovery::replaces_view;
 use crate::release::Segment;
 use crate::session::command::{Command, Notice, Write};
 use crate::session::{Context, SessionError};
@@ -37,6 +38,7 @@ impl Writer {
             snapshot_of: taken.snapshot_of,
             ..self.empty_batch(lower, taken.upper)
         };
+        self.record_starts(&info.snapshot_of, reload.omitted_below);
         let mut in_flight = self.in_flight(Purpose::Batch, info, Some(taken.upper));
         in_flight.segments = taken.segments;
         in_flight.gap = self.gap(&in_flight, &reload);
@@ -83,6 +85,8 @@ impl Writer {
             None
         };
         self.annotations.record_removed(earlier, &self.identities);
+        self.annotations.replaces_view = self.spec.omits_first_snapshots
+            && earlier.is_some_and(|earlier| replaces_view(earlier, &self.identities));
         let recorded = self.annotations.binding.and_then(|binding| binding.release);
         let release = self.origin.release.or(recorded);
         let continues = found.as_ref().is_some_and(|found| found.frontier.is_some())
@@ -251,6 +255,8 @@ impl Writer {
         self.annotations.resync = self.pending_resyncs(&in_flight.info);
         let mut annotations = self.annotations.clone();
         annotations.has_put_all_keys = in_flight.has_put_all_keys;
+        annotations.replaces_view &= identities.len() < self.identities.len();
+        (annotations.starts).retain(|_, start| Some(*start) > in_flight.next.frontier);
         if !in_flight.info.snapshot_of.is_empty() {
             annotations.load = None;
         }

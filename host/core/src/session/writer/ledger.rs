@@ -24,6 +24,8 @@ pub(in crate::session) struct Reload {
     pub(in crate::session) cause: Option<GapCause>,
     /// Whether the rows only rebuild the ledger, and are not sent to the sink.
     pub(in crate::session) is_rebuild: bool,
+    /// If the batch has only omitted snapshots, the frontier at which the changes of their views begin.
+    pub(in crate::session) omitted_below: Option<Frontier>,
     /// The duplicated keys of each watched view, which must not be deleted. See
     /// [`Plan::duplicates`].
     pub(in crate::session) duplicates: BTreeMap<u32, DuplicateKeys>,
@@ -152,7 +154,9 @@ impl Writer {
         if before != self.ledger.status {
             self.ledger.warning = notice;
         }
-        if sends_events && self.expected.is_none() && self.ledger.status.is_some() {
+        if self.spec.omits_first_snapshots && committed.is_none() {
+            cx.tell(Notice::StartingWithoutSnapshot);
+        } else if sends_events && self.expected.is_none() && self.ledger.status.is_some() {
             cx.tell(Notice::StartingAfresh);
         }
         Ok(())
@@ -246,10 +250,16 @@ impl Writer {
             _ if info.snapshot_of.len() == self.identities.len() => Mode::Reset,
             _ => return None,
         };
+        let is_omitted = reload.omitted_below.is_some();
         Some(Plan {
             tag: format!("{}-{}", self.worker, self.attempt),
             mode,
-            load: self.load(info, &reload.resync_of),
+            load: if is_omitted {
+                None
+            } else {
+                self.load(info, &reload.resync_of)
+            },
+            is_omitted,
             resync_of: reload.resync_of,
             selections: reload.selections,
             duplicates: reload.duplicates,

@@ -1,0 +1,96 @@
+//! Decides where an added view starts if the sink omits its snapshot.
+//!
+//! The changes before that start are never sent. So the view starts at the sink's last commit if it
+//! retains that history, and otherwise at the present. A view that takes the place of another one may
+//! not start at the present, because the other view's undelivered changes would be lost.
+
+use std::time::Duration;
+
+use super::forecast::{Forecast, is_behind};
+use crate::catalog::{CatalogError, Change, Reconciled};
+use crate::checkpoint::{Checkpoint, ViewIdentity};
+use crate::release::resume_as_of;
+use crate::session::config::OnHistoryLoss;
+use crate::types::Frontier;
+
+/// The history that Materialize keeps without `RETAIN HISTORY`. It expires before it can be read.
+const DEFAULT_RETENTION: Duration = Duration::from_secs(1);
+
+impl Forecast<'_> {
+    /// Returns whether the view at index `view` can be read as of the committed frontier `from`.
+    pub(crate) fn retains(&self, view: usize, from: Frontier) -> bool {
+        let found = &self.objects[view];
+        let frontiers = found.object.frontiers;
+        found.resumable_for() > DEFAULT_RETENTION
+            && frontiers.is_some_and(|frontiers| frontiers.read <= resume_as_of(from))
+            && !is_behind(found, from)
+    }
+
+    /// Fails unless the operator accepts that the view at index `view`, which takes the place of a
+    /// removed view, starts at the present.
+    pub(crate) fn check_late_replacement(&self, view: usize) -> Result<(), CatalogError> {
+        if self.spec.on_history_loss == Some(OnHistoryLoss::SkipToNow) {
+            return Ok(());
+        }
+        let object = self.objects[view].object.name();
+        Err(CatalogError::ReplacementLacksHistory(object))
+    }
+
+    /// Turns the [`Change::Added`] of the view at index `view` into [`Change::AddedWithoutSnapshot`] if
+    /// the sink omits its snapshot. `current` has the identities of all configured views.
+    ///
+    /// # Errors
+    /// Returns an error if omitting the snapshot would lose the changes of a removed view.
+    pub(crate) fn classify_addition(
+        &self,
+        stored: &Checkpoint,
+        current: &[ViewIdentity],
+        view: usize,
+        now: &mut Reconciled,
+    ) -> Result<(), CatalogError> {
+        let Some(from) = stored.frontier else {
+            return Ok(());
+        };
+        let is_omitted = self.spec.omits_first_snapshots
+            && now.changes == [Change::Added]
+            && !is_known_view(stored, current, &now.identity);
+        if !is_omitted {
+            return Ok(());
+        }
+        let has_history = self.retains(view, from);
+        if !has_history && replaces_view(stored, current) {
+            self.check_late_replacement(view)?;
+        }
+        now.changes = vec![Change::AddedWithoutSnapshot { has_history }];
+        Ok(())
+    }
+}
+
+/// Returns whether `view` is a view of the checkpoint under another name, or one that was removed earlier.
+/// The snapshot of such a view stands in for changes that were not delivered, so it is never omitted.
+pub(crate) fn is_known_view(
+    stored: &Checkpoint,
+    current: &[ViewIdentity],
+    view: &ViewIdentity,
+) -> bool {
+    stored.annotations().removed.contains(&view.name)
+        || unconfigured(stored, current).any(|old| reads_same_object(old, view))
+}
+
+/// Returns whether the edit that has added the pending views has also removed a view.
+pub(crate) fn replaces_view(stored: &Checkpoint, current: &[ViewIdentity]) -> bool {
+    let is_gone = |old: &ViewIdentity| !current.iter().any(|new| reads_same_object(old, new));
+    stored.annotations().replaces_view || unconfigured(stored, current).any(is_gone)
+}
+
+fn unconfigured<'a>(
+    stored: &'a Checkpoint,
+    current: &[ViewIdentity],
+) -> impl Iterator<Item = &'a ViewIdentity> {
+    let is_unconfigured = |old: &&ViewIdentity| current.iter().all(|new| new.name != old.name);
+    stored.views.iter().filter(is_unconfigured)
+}
+
+fn reads_same_object(old: &ViewIdentity, new: &ViewIdentity) -> bool {
+    old.id == new.id || old.object == new.object
+}

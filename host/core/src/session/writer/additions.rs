@@ -1,0 +1,42 @@
+//! Tracks the added views whose snapshots the sink omits.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::Writer;
+use crate::types::Frontier;
+
+impl Writer {
+    /// Returns the added views whose omitted snapshots have not been committed.
+    pub(in crate::session) fn omitted_views(&self) -> BTreeSet<usize> {
+        if !self.spec.omits_first_snapshots {
+            return BTreeSet::new();
+        }
+        let added = self.former.iter().filter(|(_, former)| former.is_none());
+        added.map(|(view, _)| *view as usize).collect()
+    }
+
+    /// Returns whether the [omitted views](Self::omitted_views) take the place of a removed view.
+    pub(in crate::session) fn replaces_view(&self) -> bool {
+        self.annotations.replaces_view
+    }
+
+    /// Returns the frontier at which the changes of each view begin, if its snapshot was omitted.
+    pub(in crate::session) fn starts(&self) -> BTreeMap<usize, Frontier> {
+        let views = self.identities.iter().enumerate();
+        let starts = &self.annotations.starts;
+        views
+            .filter_map(|(index, view)| Some((index, *starts.get(&view.name)?)))
+            .collect()
+    }
+
+    /// Records where the changes of `views` begin after their snapshots, if not at the batch's end.
+    pub(super) fn record_starts(&mut self, views: &[u32], start: Option<Frontier>) {
+        for view in views {
+            let name = &self.identities[*view as usize].name;
+            match start {
+                Some(start) => self.annotations.starts.insert(name.clone(), start),
+                None => self.annotations.starts.remove(name),
+            };
+        }
+    }
+}
