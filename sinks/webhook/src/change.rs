@@ -8,11 +8,15 @@ use mz_sink_guest::delivery::{EventReader, RowId};
 use mz_sink_guest::event_format::{self, EventFormat};
 use mz_sink_guest::events::{Kind, Transition};
 use mz_sink_guest::text::Type;
-use mz_sink_guest::{Column, ColumnType, Op, Result, TypedRow, View};
+use mz_sink_guest::{Clock, Op, Result, TypedRow, View};
 use serde_json::value::RawValue;
 
+use crate::example::{example_row, row_of_types, text_example};
 use crate::layout::Layout;
-use crate::liquid::{Object, Value};
+use crate::liquid::{Deletion, Meaning, Object, Value};
+
+/// The reason for a failure if [`Change::row`] returns `None`.
+pub(crate) const UNREADABLE_ROW: &str = "it lacks a column of its view";
 
 /// A change as all event sinks see it, with what only this sink needs.
 pub(crate) struct Change<'a> {
@@ -112,6 +116,22 @@ impl<'a> Change<'a> {
         kinds.iter().map(of_kind).collect()
     }
 
+    /// The variables of a body, each with a value of its type. An update has all of them.
+    pub fn typed_variables(view: &View, format: EventFormat) -> Object {
+        let row = row_of_types(view);
+        let variables = Change::examples(view, Op::Put, false, format)[0].variables(&row);
+        Object::new(variables.iter().map(|(name, value)| match name {
+            "before" => (name, Value::Object(row.clone())),
+            _ => (name, value.clone()),
+        }))
+    }
+
+    /// Whether this is a deletion in a format with previous rows, whose previous row is unknown.
+    pub fn lacks_previous_row(&self) -> bool {
+        let mut transition = self.transition.iter();
+        self.op == Op::Delete && transition.any(|transition| transition.before.is_none())
+    }
+
     pub fn default_event(&self) -> String {
         if let Some(envelope) = self.envelope() {
             return envelope;
@@ -169,13 +189,13 @@ impl<'a> Change<'a> {
     /// The values of the variables that every event format has.
     fn common_values(&self, row: &Rc<Object>) -> [Value; 8] {
         [
-            Value::String(self.layout.name.clone()),
+            self.layout.name.clone().into(),
             self.op.name().into(),
-            Value::String(self.layout.iso_timestamp(self.timestamp)),
+            Value::String(self.layout.iso_timestamp(self.timestamp), Meaning::Instant),
             Value::Plain(self.count as f64),
             Value::Bool(self.is_resync),
             self.idempotency_key.as_str().into(),
-            Value::String(self.correlation_key.clone()),
+            self.correlation_key.clone().into(),
             Value::Object(row.clone()),
         ]
     }
@@ -204,6 +224,21 @@ impl<'a> Change<'a> {
     }
 }
 
+/// Applies `needed` to a deletion of `view` that stands for all that have only their key.
+pub(crate) fn column_needed_by_deletions(
+    view: &View,
+    clock: &dyn Clock,
+    needed: impl FnOnce(&Deletion) -> Option<String>,
+) -> Option<String> {
+    let change = Change::example(view, Op::Delete, false);
+    needed(&Deletion {
+        variables: &change.variables(&example_row(view, true)),
+        missing: other_columns(view),
+        is_example: true,
+        clock,
+    })
+}
+
 fn kind_and_changed(transition: &Transition) -> [Value; 2] {
     let changed = transition.changed.as_ref().map(|names| {
         let names = names.iter().map(|name| name.as_str().into());
@@ -222,46 +257,9 @@ pub(crate) fn key_names(view: &View) -> Vec<&str> {
         .collect()
 }
 
-/// With `key_only`, the other columns are null, as in a deletion.
-pub(crate) fn example_row(view: &View, key_only: bool) -> Rc<Object> {
-    let fields = view.columns.iter().enumerate().map(|(index, column)| {
-        let is_null = key_only && !view.key.contains(&index);
-        (
-            column.name.as_str(),
-            if is_null {
-                Value::Null
-            } else {
-                example_value(view, column)
-            },
-        )
-    });
-    Object::new(fields).into()
-}
-
-fn example_value(view: &View, column: &Column) -> Value {
-    match view.value_type(column) {
-        Some(Type::Bytes) => "AA==".into(),
-        Some(Type::Timestamp) => "2026-01-31T12:00:00".into(),
-        Some(Type::TimestampTz) => "2026-01-31T12:00:00Z".into(),
-        Some(ty) if ty.is_container() || ty == Type::Json => Value::Placeholder,
-        _ => text_example(column),
-    }
-}
-
-fn text_example(column: &Column) -> Value {
-    match column.ty {
-        ColumnType::Boolean => Value::Bool(true),
-        ColumnType::Numeric(_) => Value::Quoted("1.5".into()),
-        ColumnType::Json | ColumnType::Other(_) => "{}".into(),
-        ColumnType::Bytes => "\\x00".into(),
-        ColumnType::Uuid => "00000000-0000-4000-8000-000000000000".into(),
-        ColumnType::Date => "2026-01-31".into(),
-        ColumnType::Time => "12:00:00".into(),
-        ColumnType::Timestamp => "2026-01-31 12:00:00".into(),
-        ColumnType::TimestampTz => "2026-01-31 12:00:00+00".into(),
-        ColumnType::Interval => "01:00:00".into(),
-        // `1` is valid as a string, as a number and as JSON.
-        ColumnType::Text => "1".into(),
-        _ => Value::Number(1.0),
-    }
+/// Returns the names of the columns that a deletion lacks if it has only its key.
+pub(crate) fn other_columns(view: &View) -> Vec<&str> {
+    let columns = view.columns.iter().enumerate();
+    let others = columns.filter(|(index, _)| !view.key.contains(index));
+    others.map(|(_, column)| column.name.as_str()).collect()
 }

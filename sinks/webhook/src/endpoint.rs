@@ -8,10 +8,13 @@ use mz_sink_guest::event_format::EventFormat;
 use mz_sink_guest::{Clock, Failure, Op, Request, Result, View};
 use serde::de::IgnoredAny;
 
-use crate::change::{Change, example_row, key_names};
+use crate::change::{Change, UNREADABLE_ROW, column_needed_by_deletions, key_names};
 use crate::config::{Config, DeleteOverrides, Format, Method, RequestPer, wrong_setting};
-use crate::liquid::{Object, Value, is_json};
-use crate::template::{Escaping, Template, is_host_placeholder, wrong_template};
+use crate::example::{example_row, row_of_types};
+use crate::liquid::{Deletion, Object, Value, is_json};
+use crate::template::{
+    Escaping, Template, is_host_placeholder, missing_in_deletions, wrong_template,
+};
 use crate::url;
 
 /// The headers that carry the idempotency key.
@@ -37,8 +40,6 @@ enum Header {
 pub(crate) struct Endpoint {
     method: Method,
     url: Template,
-    /// Whether the URL is that of `sink.delete.url`.
-    has_own_url: bool,
     headers: Vec<(String, Header)>,
     content_type: String,
     body: Option<Template>,
@@ -58,6 +59,9 @@ impl Endpoint {
         overrides: &DeleteOverrides,
         is_typed: bool,
     ) -> Result<Self> {
+        let setting = |name: &str, is_overridden: bool| {
+            format!("{}.{name}", if is_overridden { section } else { "sink" })
+        };
         let mut headers = Vec::new();
         let mut content_type = None;
         for (name, text) in overrides.headers.as_ref().unwrap_or(&config.headers) {
@@ -73,7 +77,7 @@ impl Endpoint {
                 headers.push((name, Header::ForHost(text.clone())));
             } else {
                 let template = Template::parse(
-                    format!("{section}.headers.{name}"),
+                    setting(&format!("headers.{name}"), overrides.headers.is_some()),
                     text,
                     Escaping::Header,
                     is_typed,
@@ -93,15 +97,26 @@ impl Endpoint {
         }
         Ok(Self {
             method: overrides.method.unwrap_or(config.method),
-            url: Template::parse(format!("{section}.url"), url, Escaping::Url, is_typed)?,
-            has_own_url: overrides.url.is_some(),
+            url: Template::parse(
+                setting("url", overrides.url.is_some()),
+                url,
+                Escaping::Url,
+                is_typed,
+            )?,
             headers,
             content_type: match config.format {
                 Some(Format::Ndjson) => "application/x-ndjson".into(),
                 _ => content_type.into(),
             },
             body: body
-                .map(|body| Template::parse(format!("{section}.body"), body, escaping, is_typed))
+                .map(|body| {
+                    Template::parse(
+                        setting("body", overrides.body.is_some()),
+                        body,
+                        escaping,
+                        is_typed,
+                    )
+                })
                 .transpose()?,
             has_json_body: escaping == Escaping::Json,
             event_format: config.event_format,
@@ -160,57 +175,48 @@ impl Endpoint {
         Ok(())
     }
 
-    /// Refuses a URL that needs more than the key, which is all that a deletion has.
-    pub fn check_deletion_url(&self, view: &View, clock: &dyn Clock) -> Result {
-        let change = Change::example(view, Op::Delete, false);
-        let whole = example_row(view, false);
-        let deleted = example_row(view, true);
-        let intended = self.url.render_example(&change.variables(&whole), clock)?;
-        let key = key_names(view);
-        let read = whole.take_reads().into_iter().map(|(name, _)| name);
-        let used: Vec<_> = read.filter(|name| !key.contains(name)).collect();
-        if used.is_empty() {
-            return Ok(());
-        }
-        let actual = self
-            .url
-            .render_example(&change.variables(&deleted), clock)?;
-        if self.method != Method::Delete && !self.has_own_url {
-            // In a URL that is shared with other changes, a query parameter may be left empty.
-            let has_same_path = url::without_query(&actual) == url::without_query(&intended);
-            // A POST says in its body what is deleted, so any complete path will do.
-            let is_complete = || self.safe_url(&change, &deleted, &used, clock).is_ok();
-            if has_same_path || (self.method == Method::Post && is_complete()) {
-                return Ok(());
-            }
-        }
-        let setting = if self.has_own_url {
-            "sink.delete.url"
-        } else {
-            "sink.url"
+    /// Refuses comparisons in the templates that cannot match in any of the `views`.
+    pub fn check_comparisons(&self, views: &[View], clock: &dyn Clock) -> Result {
+        let of_head = |view| {
+            let changes = Change::examples(view, Op::Put, false, self.event_format);
+            self.head_variables(&changes[0], &row_of_types(view))
         };
-        Err(wrong_template(format!(
-            "{setting} uses row.{}, but a deletion has only the key of `{}` ({}), so it would go \
-             to another URL",
-            used.join(", row."),
-            view.name,
-            key.join(", ")
-        ))
-        .advise(
-            "use only key columns in sink.delete.url, change source.key, or set sink.deletes = \
-             \"ignore\"",
+        let examples: Vec<_> = views.iter().map(of_head).collect();
+        for template in self.head_templates() {
+            template.check_comparisons(&examples, clock)?;
+        }
+        let of_body = |view| Change::typed_variables(view, self.event_format);
+        let examples: Vec<_> = views.iter().map(of_body).collect();
+        (self.body.iter()).try_for_each(|body| body.check_comparisons(&examples, clock))
+    }
+
+    /// Refuses a URL or a header that needs more than the key, which is all that a deletion has.
+    pub fn check_deletions(&self, view: &View, clock: &dyn Clock) -> Result {
+        let Some((template, column)) = self.needed_column(view, clock) else {
+            return Ok(());
+        };
+        let remedy = "give deletions a url and headers with only key columns in [sink.delete]";
+        Err(missing_in_deletions(
+            &template.setting,
+            &column,
+            view,
+            remedy,
         ))
     }
 
-    pub fn warning(&self) -> Option<String> {
-        self.body.as_ref()?.double_encoding_warning()
+    /// Returns a template of the URL or a header, and a column outside the key that it needs for a deletion.
+    fn needed_column(&self, view: &View, clock: &dyn Clock) -> Option<(&Template, String)> {
+        self.head_templates().find_map(|template| {
+            let needed = |deletion: &Deletion| template.needed_column(deletion).map(String::from);
+            Some((template, column_needed_by_deletions(view, clock, needed)?))
+        })
     }
 
     pub fn event_text(&self, change: &Change, clock: &dyn Clock) -> Result<String, Failure> {
         let text = match &self.body {
             None => change.default_event(),
             Some(body) => {
-                let row = change.row().ok_or_else(|| body.rejection())?;
+                let row = change.row().ok_or_else(|| body.rejection(UNREADABLE_ROW))?;
                 let text = body.render(&change.variables(&row), clock)?;
                 if self.has_json_body && !is_json(&text) {
                     let message =
@@ -258,7 +264,7 @@ impl Endpoint {
 
     /// Whether the URL and the headers are the same for all rows.
     pub fn is_constant(&self) -> bool {
-        self.url.is_constant && self.header_templates().all(|template| template.is_constant)
+        self.head_templates().all(|template| template.is_constant)
     }
 
     /// Whether the host may deny the URL because of this change's values.
@@ -267,6 +273,10 @@ impl Endpoint {
             && self
                 .head(change, clock)
                 .is_ok_and(|head| url::is_ambiguous(&head.url))
+    }
+
+    fn head_templates(&self) -> impl Iterator<Item = &Template> {
+        [&self.url].into_iter().chain(self.header_templates())
     }
 
     fn header_templates(&self) -> impl Iterator<Item = &Template> {
@@ -296,9 +306,14 @@ impl Endpoint {
         if let Some(head) = self.constant_head.get() {
             return Ok(Cow::Borrowed(head));
         }
+        if change.lacks_previous_row()
+            && let Some((template, column)) = self.needed_column(change.view, clock)
+        {
+            return Err(template.rejection(&format!("the deleted row's {column} is not known")));
+        }
         let row = if self.head_uses_rows() {
             let row = change.row().and_then(|row| change.with_text_key(&row));
-            row.ok_or_else(|| self.url.rejection())?
+            row.ok_or_else(|| self.url.rejection(UNREADABLE_ROW))?
         } else {
             Object::new::<&str>([]).into()
         };
@@ -420,7 +435,7 @@ fn body_escaping(section: &str, content_type: &str, is_batch: bool) -> Result<Es
         Some(("application", subtype)) if subtype == "json" || subtype.ends_with("+json") => {
             Ok(Escaping::Json)
         }
-        Some(("application", "x-www-form-urlencoded")) if !is_batch => Ok(Escaping::Url),
+        Some(("application", "x-www-form-urlencoded")) if !is_batch => Ok(Escaping::Form),
         Some(("text", "plain")) if !is_batch => Ok(Escaping::None),
         _ => {
             let others = if is_batch {

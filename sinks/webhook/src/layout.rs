@@ -121,13 +121,16 @@ impl Layout {
     }
 }
 
-/// A column's type, as far as it concerns the numbers in its JSON.
+/// A column's type, as far as it concerns the numbers and times in its JSON.
 fn json_type(view: &View, column: &Column) -> Type {
     match &column.ty {
         ColumnType::Other(_) => view.value_type(column).unwrap_or(Type::Other),
         ColumnType::Json => Type::Json,
         ColumnType::Numeric(_) => Type::Numeric,
         ColumnType::Float32 | ColumnType::Float64 => Type::Float64,
+        ColumnType::Date | ColumnType::Timestamp | ColumnType::TimestampTz => Type::Timestamp,
+        ColumnType::Time => Type::Time,
+        ColumnType::Interval => Type::Interval,
         ty if ty.is_integer() => Type::Int64,
         _ => Type::Other,
     }

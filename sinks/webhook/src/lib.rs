@@ -12,6 +12,7 @@
 mod change;
 mod config;
 mod endpoint;
+mod example;
 mod group;
 mod js_date;
 mod layout;
@@ -26,4 +27,4 @@ mod when;
 pub use config::Config;
 pub use sink::Webhook;
 
-mz_sink_guest::export!(Webhook<mz_sink_guest::Imports>, Diagnose);
+mz_sink_guest::export!(Webhook<mz_sink_guest::Imports>);

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use mz_sink_guest::delivery::{Delivery, EventReader, Progress};
 use mz_sink_guest::event_format::EventFormat;
 use mz_sink_guest::{
-    Batch, Clock, Context, Description, Diagnose, Http, Level, Log, Op, Result, Sink, typed_rows,
+    Batch, Clock, Context, Description, Http, Level, Log, Op, Result, Sink, typed_rows,
 };
 
 use crate::change::Change;
@@ -58,6 +58,9 @@ impl<H: Http + Clock + Log> Sink for Webhook<H> {
             .as_ref()
             .map(|overrides| Endpoint::new("sink.delete", config, overrides, is_typed))
             .transpose()?;
+        let when = (config.when.as_ref())
+            .map(|source| When::new(source, &context.views, config.event_format, &host))
+            .transpose()?;
         for view in &context.views {
             endpoint.check_templates(view, Op::Put, false, &host)?;
             if config.deletes == Selection::Ignore {
@@ -68,13 +71,14 @@ impl<H: Http + Clock + Log> Sink for Webhook<H> {
                 && config.source_envelope.as_deref() != Some("diff")
                 && config.event_format == EventFormat::Plain;
             if key_only {
-                deletes.check_deletion_url(view, &host)?;
+                deletes.check_deletions(view, &host)?;
+                (when.iter()).try_for_each(|when| when.check_deletions(view, &host))?;
             }
             deletes.check_templates(view, Op::Delete, key_only, &host)?;
         }
-        let when = (config.when.as_ref())
-            .map(|source| When::new(source, &context.views, config.event_format, &host))
-            .transpose()?;
+        for endpoint in [&endpoint].into_iter().chain(&delete_endpoint) {
+            endpoint.check_comparisons(&context.views, &host)?;
+        }
         let requested = responses::requested_rejections(config).join(" ");
         if !requested.is_empty() {
             let fields = [("mz:requested-rejections", requested.as_str())];
@@ -162,20 +166,5 @@ impl<H: Http + Clock + Log> Sink for Webhook<H> {
         }
         delivery.send(grouper.take())?;
         delivery.finish()
-    }
-}
-
-impl<H: Http + Clock + Log> Diagnose for Webhook<H> {
-    fn diagnose(&mut self) -> Result<Vec<String>> {
-        let config = &self.context.config;
-        // Without a body of its own, `[sink.delete]` would repeat the warning about `sink.body`.
-        let has_delete_body = config.delete.iter().any(|delete| delete.body.is_some());
-        let deletes = if has_delete_body {
-            self.delete_endpoint.as_ref()
-        } else {
-            None
-        };
-        let bodies = [&self.endpoint].into_iter().chain(deletes);
-        Ok(bodies.filter_map(Endpoint::warning).collect())
     }
 }

@@ -4,10 +4,11 @@ use std::borrow::Cow;
 use std::cell::Cell;
 
 use mz_sink_guest::text::needs_escapes;
-use mz_sink_guest::{Clock, Error, Failure, Result};
+use mz_sink_guest::{Clock, Error, Failure, Result, View};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 
-use crate::liquid::{self, Node, Object, Rendered, Value, quoted};
+use crate::change::key_names;
+use crate::liquid::{self, Deletion, Meaning, Node, Object, Problem, Rendered, Value, quoted};
 use crate::url::{COMPONENT, RenderedUrl};
 
 /// Braces are escaped so that no row can name a secret.
@@ -18,8 +19,10 @@ const MAX_RESERVED_BYTES: usize = 2 << 10;
 
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Escaping {
-    /// One component of a URL or a form.
+    /// One component of a URL.
     Url,
+    /// One name or value of a form.
+    Form,
     Header,
     /// A JSON value, or part of the string that it is in.
     Json,
@@ -88,37 +91,27 @@ impl Template {
         })
     }
 
-    /// Renders example values, so the error may give its reason.
+    /// Renders example values, and fails with an error that stops the sink.
     pub fn render_example(&self, variables: &Object, clock: &dyn Clock) -> Result<String> {
         let rendered = liquid::render(&self.nodes, variables, clock, self.is_typed);
         let rendered = rendered.map_err(|reason| with_previous_rows_advice(reason, variables));
         Ok(self.join(&rendered.map_err(|reason| unusable(&self.setting, &reason))?))
     }
 
-    /// Warns of the filter `json` in the place of a JSON value, whose result is encoded a second time.
-    pub fn double_encoding_warning(&self) -> Option<String> {
-        let mut in_string = false;
-        let mut is_found = false;
-        for node in &self.nodes {
-            node.visit(&mut |node| match node {
-                Node::Text(text) => in_string ^= has_odd_quotes(text),
-                Node::Output(output) => is_found |= output.ends_in_json && !in_string,
-                _ => {}
-            });
-        }
-        (is_found && self.escaping == Escaping::Json).then(|| {
-            format!(
-                "{} uses the filter json, so the receiver gets a string that contains JSON. Values \
-                 are already written as JSON: remove the filter, as in `{{{{ row }}}}`. If you \
-                 want the string, put the output in double quotes",
-                self.setting
-            )
-        })
+    /// Refuses comparisons that cannot match any of the `examples`, which have the variables of each view.
+    pub fn check_comparisons(&self, examples: &[Object], clock: &dyn Clock) -> Result {
+        liquid::check_comparisons(&self.nodes, examples, clock)
+            .map_err(|problem| refusal(&self.setting, problem, &examples[0]))
+    }
+
+    /// Returns a column that `deletion` lacks, and on which the output can depend.
+    pub fn needed_column<'a>(&self, deletion: &Deletion<'a>) -> Option<&'a str> {
+        deletion.needed_by(&self.nodes)
     }
 
     pub fn render(&self, variables: &Object, clock: &dyn Clock) -> Result<String, Failure> {
         let rendered = liquid::render(&self.nodes, variables, clock, self.is_typed);
-        Ok(self.join(&rendered.map_err(|_| self.rejection())?))
+        Ok(self.join(&rendered.map_err(|reason| self.rejection(&reason))?))
     }
 
     pub fn render_url(
@@ -127,54 +120,67 @@ impl Template {
         clock: &dyn Clock,
     ) -> Result<RenderedUrl, Failure> {
         let rendered = liquid::render(&self.nodes, variables, clock, self.is_typed)
-            .map_err(|_| self.rejection())?;
-        let escape = |value: &Value| {
-            (!value.is_nil()).then(|| {
-                let mut escaped = String::new();
-                self.push_escaped(value, false, &mut escaped);
-                escaped
-            })
-        };
-        let values = rendered.parts().filter_map(|(_, value)| value);
-        Ok(RenderedUrl {
-            url: self.join(&rendered),
-            values: values.map(escape).collect(),
-            texts: rendered.parts().map(|(text, _)| text.into()).collect(),
-        })
+            .map_err(|reason| self.rejection(&reason))?;
+        let mut url = RenderedUrl::default();
+        let mut position = Position::default();
+        for (text, value) in rendered.parts() {
+            url.url.push_str(text);
+            url.texts.push(text.into());
+            if let Some(value) = value {
+                position.pass(text, self.escaping);
+                let start = url.url.len();
+                self.push_escaped(value, position, &mut url.url);
+                let escaped = (!value.is_nil()).then(|| url.url[start..].into());
+                url.values.push(escaped);
+            }
+        }
+        Ok(url)
     }
 
-    /// The failure for a row that cannot be rendered. It omits the reason, which could quote the
-    /// row.
-    pub fn rejection(&self) -> Failure {
-        Failure::new(
-            "template",
-            format!("{} cannot be rendered for this row", self.setting),
-        )
+    /// The failure for a row that cannot be rendered. `reason` must not quote the row.
+    pub fn rejection(&self, reason: &str) -> Failure {
+        let message = format!("{} cannot be rendered for this row: {reason}", self.setting);
+        Failure::new("template", message)
     }
 
     fn join(&self, rendered: &Rendered) -> String {
         let expected_bytes = self.last_bytes.get().min(MAX_RESERVED_BYTES);
         let mut output = String::with_capacity(expected_bytes + expected_bytes / 8);
-        let mut in_string = false;
+        let mut position = Position::default();
         for (text, value) in rendered.parts() {
             output.push_str(text);
             if let Some(value) = value {
-                in_string ^= has_odd_quotes(text);
-                self.push_escaped(value, in_string, &mut output);
+                position.pass(text, self.escaping);
+                self.push_escaped(value, position, &mut output);
             }
         }
         self.last_bytes.set(output.len());
         output
     }
 
-    fn push_escaped(&self, value: &Value, in_string: bool, out: &mut String) {
+    fn push_escaped(&self, value: &Value, position: Position, out: &mut String) {
+        use Escaping::{Form, Header, Url};
         match (self.escaping, value) {
-            (Escaping::None, _) | (Escaping::Url, Value::Raw(_)) => out.push_str(&text_of(value)),
-            (Escaping::Url, _) => out.extend(utf8_percent_encode(&text_of(value), COMPONENT)),
-            (Escaping::Header, _) => {
-                out.extend(utf8_percent_encode(&text_of(value), NOT_IN_HEADER))
+            (Escaping::None, _) | (Url | Form, Value::Raw(_)) => out.push_str(&text_of(value)),
+            (Url | Form, Value::String(text, Meaning::FormEncoded)) => {
+                // Only a query or a form reads `+` as a space.
+                let in_path = self.escaping == Url && !position.in_query;
+                for (index, word) in text.split('+').enumerate() {
+                    if index > 0 {
+                        out.push_str(if in_path { "%20" } else { "+" });
+                    }
+                    push_encoded(word, COMPONENT, out);
+                }
             }
-            (Escaping::Json, _) if in_string => {
+            (Url | Form, Value::String(text, Meaning::UriEncoded)) => {
+                push_encoded(text, COMPONENT, out);
+            }
+            (Url | Form, _) => out.extend(utf8_percent_encode(&text_of(value), COMPONENT)),
+            (Header, Value::String(text, Meaning::FormEncoded | Meaning::UriEncoded)) => {
+                push_encoded(text, NOT_IN_HEADER, out);
+            }
+            (Header, _) => out.extend(utf8_percent_encode(&text_of(value), NOT_IN_HEADER)),
+            (Escaping::Json, _) if position.in_string => {
                 let text = text_of(value);
                 if needs_escapes(text.as_bytes()) {
                     let string = quoted(&text);
@@ -183,7 +189,7 @@ impl Template {
                     out.push_str(&text);
                 }
             }
-            (Escaping::Json, Value::Json(text)) => out.push_str(text),
+            (Escaping::Json, Value::String(text, Meaning::Json)) => out.push_str(text),
             (Escaping::Json, Value::Number(x) | Value::Plain(x))
                 if *x == 0.0 && x.is_sign_negative() =>
             {
@@ -191,6 +197,36 @@ impl Template {
             }
             (Escaping::Json, _) => value.push_json("", out),
         }
+    }
+}
+
+/// Where a value stands among the literal texts of a template.
+#[derive(Clone, Copy, Default)]
+struct Position {
+    in_string: bool,
+    in_query: bool,
+}
+
+impl Position {
+    fn pass(&mut self, text: &str, escaping: Escaping) {
+        match escaping {
+            Escaping::Json => self.in_string ^= has_odd_quotes(text),
+            Escaping::Url => self.in_query |= text.contains('?'),
+            _ => {}
+        }
+    }
+}
+
+/// Appends text that a filter has percent-encoded. Its escapes stay, and whatever else is in `set`, such
+/// as a slash that was appended later, is escaped.
+fn push_encoded(text: &str, set: &'static AsciiSet, out: &mut String) {
+    for (index, part) in text.split('%').enumerate() {
+        if index > 0 {
+            let digits = part.as_bytes().get(..2);
+            let is_escape = digits.is_some_and(|digits| digits.iter().all(u8::is_ascii_hexdigit));
+            out.push_str(if is_escape { "%" } else { "%25" });
+        }
+        out.extend(utf8_percent_encode(part, set));
     }
 }
 
@@ -227,6 +263,35 @@ pub(crate) fn with_previous_rows_advice(reason: String, variables: &Object) -> S
         return reason + ", which needs previous rows: set sink.event_format = \"before-after\"";
     }
     reason
+}
+
+/// The error for a `problem` of a condition that has `variables`.
+pub(crate) fn refusal(setting: &str, problem: Problem, variables: &Object) -> Error {
+    match problem {
+        Problem::Undefined(reason) => {
+            unusable(setting, &with_previous_rows_advice(reason, variables))
+        }
+        Problem::Mismatch(reason, remedy) => unusable(setting, &reason).advise(remedy),
+    }
+}
+
+/// The error for a `setting` that needs a `column` which the deletions of `view` lack. `remedy` is the
+/// way to change the setting itself.
+pub(crate) fn missing_in_deletions(
+    setting: &str,
+    column: &str,
+    view: &View,
+    remedy: &str,
+) -> Error {
+    wrong_template(format!(
+        "{setting} uses row.{column}, but a deletion has only the key of `{}` ({})",
+        view.name,
+        key_names(view).join(", ")
+    ))
+    .advise(format!(
+        "set sink.event_format = \"before-after\" to give deletions their whole rows, add {column} to \
+         source.key, set sink.deletes = \"ignore\", or {remedy}"
+    ))
 }
 
 pub(crate) fn unusable(setting: &str, reason: &str) -> Error {

@@ -23,6 +23,7 @@ pub(crate) const COMPONENT: &AsciiSet = &RESERVED
     .remove(b')');
 
 /// A URL, and the literal texts and escaped values that it consists of. `None` is SQL's NULL.
+#[derive(Default)]
 pub(crate) struct RenderedUrl {
     pub url: String,
     pub texts: Vec<String>,

@@ -1,15 +1,15 @@
 //! The setting `when`, which selects the changes that become events.
 
 use mz_sink_guest::event_format::EventFormat;
+use mz_sink_guest::events::Kind;
 use mz_sink_guest::{Clock, Failure, Op, Result, View};
 
-use crate::change::{Change, example_row};
-use crate::liquid::Condition;
-use crate::template::{unusable, with_previous_rows_advice};
+use crate::change::{Change, UNREADABLE_ROW, column_needed_by_deletions, other_columns};
+use crate::example::example_row;
+use crate::liquid::{Condition, Deletion, Object};
+use crate::template::{missing_in_deletions, refusal, unusable, with_previous_rows_advice};
 
 const SETTING: &str = "sink.when";
-
-const KINDS: [&str; 5] = ["insert", "update", "delete", "snapshot", "unknown"];
 
 pub(crate) struct When(Condition);
 
@@ -37,11 +37,13 @@ impl When {
             .map_err(|reason| {
                 unusable(SETTING, &with_previous_rows_advice(reason, &examples[0]))
             })?;
+        let typed = |view| Change::typed_variables(view, format);
+        let examples: Vec<_> = views.iter().map(typed).collect();
+        (condition.check_comparisons(&examples, clock))
+            .map_err(|problem| refusal(SETTING, problem, &examples[0]))?;
         for (variable, text) in condition.compared_strings() {
             let columns = views.iter().flat_map(|view| &view.columns);
             let possible: Vec<&str> = match variable {
-                "op" => vec![Op::Put.name(), Op::Delete.name()],
-                "kind" => KINDS.into(),
                 "view" => views.iter().map(|view| &*view.name).collect(),
                 "changed" => columns.map(|column| &*column.name).collect(),
                 _ => continue,
@@ -55,16 +57,42 @@ impl When {
         Ok(Self(condition))
     }
 
-    /// Whether `change` is sent. The failure omits its reason, which could quote the row.
+    /// Refuses a condition that needs more than the key, which is all that a deletion has.
+    pub fn check_deletions(&self, view: &View, clock: &dyn Clock) -> Result {
+        let needed = |deletion: &Deletion| self.0.needed_column(deletion).map(String::from);
+        let Some(column) = column_needed_by_deletions(view, clock, needed) else {
+            return Ok(());
+        };
+        let remedy = "begin the condition with `op == 'delete' or` to send every deletion";
+        Err(missing_in_deletions(SETTING, &column, view, remedy))
+    }
+
+    /// Whether `change` is sent.
     pub fn holds(&self, change: &Change, clock: &dyn Clock) -> Result<bool, Failure> {
-        let holds = change
-            .row()
-            .map(|row| self.0.holds(&change.variables(&row), clock));
-        holds.and_then(|holds| holds.ok()).ok_or_else(|| {
-            Failure::new(
-                "template",
-                format!("{SETTING} cannot be evaluated for this row"),
-            )
+        self.evaluate(change, clock).map_err(|reason| {
+            let message = format!("{SETTING} cannot be evaluated for this row: {reason}");
+            Failure::new("template", message)
         })
+    }
+
+    fn evaluate(&self, change: &Change, clock: &dyn Clock) -> Result<bool, String> {
+        let variables = change.variables(&change.row().ok_or(UNREADABLE_ROW)?);
+        if !change.lacks_previous_row() {
+            return self.0.holds(&variables, clock);
+        }
+        // The deletion is sent unless it would be omitted whatever its previous row was.
+        let row = variables.get("row").cloned().unwrap_or_default();
+        let if_known = Object::new(variables.iter().map(|(name, value)| match name {
+            "kind" => (name, Kind::Delete.as_str().into()),
+            "before" => (name, row.clone()),
+            _ => (name, value.clone()),
+        }));
+        let deletion = Deletion {
+            variables: &if_known,
+            missing: other_columns(change.view),
+            is_example: false,
+            clock,
+        };
+        Ok(!self.0.excludes(&deletion)? || self.0.holds(&variables, clock)?)
     }
 }

@@ -94,7 +94,8 @@ impl Session {
             self.reader.omit(late, from, None, views, &mut self.cx);
         } else {
             let read_at = Some(resume_as_of(from));
-            self.reader.omit(retained, from, read_at, views, &mut self.cx);
+            self.reader
+                .omit(retained, from, read_at, views, &mut self.cx);
         }
         Ok(())
     }

@@ -135,7 +135,9 @@ fn explain(
         ),
         (Cause::Interrupted, _) => "its resync was interrupted".into(),
         (Cause::Rewound, _) => "another view is behind the last commit".into(),
-        (_, Some(Change::Added | Change::AddedWithoutSnapshot { .. })) => "it was added to the sink".into(),
+        (_, Some(Change::Added | Change::AddedWithoutSnapshot { .. })) => {
+            "it was added to the sink".into()
+        }
         (_, Some(Change::SnapshotAsked)) => "a snapshot was requested or interrupted".into(),
         (_, Some(Change::Followed { difference, .. } | Change::Swapped { difference, .. })) => {
             format!("it has changed ({difference})")

@@ -2,7 +2,9 @@
 
 use mz_sink_guest::Clock;
 
+use super::comparisons::{Checker, Problem};
 use super::expression::{Cursor, Operand, Operator, Pipeline, Term};
+use super::missing::{Deletion, Outcome};
 use super::render::Context;
 use super::{Object, Result, Value};
 
@@ -31,7 +33,7 @@ fn check_terms(terms: &[Term]) -> Result<()> {
         };
         let count = if operator == Operator::Not { 1 } else { 2 };
         let operands = stack.split_off(stack.len().checked_sub(count).ok_or(INCOMPLETE)?);
-        if matches!(operator, Operator::Not | Operator::And | Operator::Or) {
+        if operator.is_logical() {
             if operands.contains(&Kind::Literal) {
                 return Err("a literal is not compared with anything".into());
             }
@@ -76,8 +78,27 @@ impl Condition {
         Ok(value.is_truthy())
     }
 
-    /// Fails if the condition uses a variable that none of the `examples` defines, or expects a string
-    /// where none of them has one.
+    /// Returns whether the condition is false for `deletion`, whatever its missing columns were.
+    pub fn excludes(&self, deletion: &Deletion) -> Result<bool> {
+        let outcome = deletion.pipeline(&self.0)?;
+        Ok(matches!(outcome, Outcome::Certain(value) if !value.is_truthy()))
+    }
+
+    /// Returns a missing column on which the result for `deletion` can depend.
+    pub fn needed_column<'a>(&self, deletion: &Deletion<'a>) -> Option<&'a str> {
+        deletion.pipeline(&self.0).ok()?.column()
+    }
+
+    /// Checks the types of the comparisons, as [`check_comparisons`](super::check_comparisons) does.
+    pub fn check_comparisons(
+        &self,
+        examples: &[Object],
+        clock: &dyn Clock,
+    ) -> std::result::Result<(), Problem> {
+        Checker::new(examples, clock).comparisons(&self.0)
+    }
+
+    /// Fails if the condition uses a variable or a column that none of the `examples` defines.
     pub fn check_variables(&self, examples: &[Object], clock: &dyn Clock) -> Result<()> {
         for term in &self.0.terms {
             let Term::Operand(operand) = term else {
@@ -86,26 +107,6 @@ impl Condition {
             let read = |example| Context::new(example, clock, false).operand(operand, false);
             if let Some(result) = examples.iter().map(read).reduce(Result::or) {
                 result?;
-            }
-        }
-        for terms in self.0.terms.windows(3) {
-            let [
-                Term::Operand(variable),
-                Term::Operand(Operand::Literal(Value::String(text))),
-                Term::Operator(Operator::Equal | Operator::NotEqual),
-            ] = terms
-            else {
-                continue;
-            };
-            let read = |example| Context::new(example, clock, false).operand(variable, false);
-            let is_no_string =
-                |value| matches!(value, Value::Bool(_) | Value::Number(_) | Value::Array(_));
-            // A float has the values that are not finite as strings.
-            let is_special = matches!(&**text, "NaN" | "Infinity" | "-Infinity");
-            if !is_special && examples.iter().flat_map(read).all(is_no_string) {
-                return Err(format!(
-                    "a number, boolean or list never equals the string {text:?}; remove the quotes, or use `contains` for a list"
-                ));
             }
         }
         Ok(())
@@ -122,12 +123,13 @@ impl Condition {
             else {
                 return None;
             };
-            let ((Operand::Path(None, path), Operand::Literal(Value::String(text)))
-            | (Operand::Literal(Value::String(text)), Operand::Path(None, path))) = (left, right)
+            let ((Operand::Path(None, path), Operand::Literal(Value::String(text, _)))
+            | (Operand::Literal(Value::String(text, _)), Operand::Path(None, path))) =
+                (left, right)
             else {
                 return None;
             };
-            let [Operand::Literal(Value::String(name))] = &path[..] else {
+            let [Operand::Literal(Value::String(name, _))] = &path[..] else {
                 return None;
             };
             // On a string, `contains` looks for a part of it.

@@ -37,7 +37,7 @@ impl Value {
             | Self::Plain(_)
             | Self::Exact(_)
             | Self::Quoted(_)
-            | Self::String(_) => parse(&self.text()),
+            | Self::String(_, _) => parse(&self.text()),
             _ => None,
         }
     }

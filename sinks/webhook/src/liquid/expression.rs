@@ -12,6 +12,34 @@ pub(crate) enum Operand {
     Named(Value, Box<Operand>),
 }
 
+impl Operand {
+    /// Returns the name, if this is a literal string, as the parts of `row.id` are.
+    pub(super) fn name(&self) -> Option<&str> {
+        match self {
+            Self::Literal(Value::String(name, _)) => Some(name),
+            _ => None,
+        }
+    }
+
+    /// Returns the variable and its properties, if this reads a variable.
+    pub(super) fn variable(&self) -> Option<(&str, &[Operand])> {
+        let Self::Path(None, path) = self else {
+            return None;
+        };
+        let (variable, properties) = path.split_first()?;
+        Some((variable.name()?, properties))
+    }
+}
+
+/// Spells a path as the template does, without the values of computed properties.
+pub(super) fn written(path: &[Operand]) -> String {
+    let names = path.iter().map(|key| match key {
+        Operand::Literal(name) => name.text(),
+        _ => "[…]".into(),
+    });
+    Vec::from_iter(names).join(".")
+}
+
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Operator {
     Equal,
@@ -24,6 +52,16 @@ pub(super) enum Operator {
     Not,
     And,
     Or,
+}
+
+impl Operator {
+    pub fn is_logical(self) -> bool {
+        matches!(self, Self::Not | Self::And | Self::Or)
+    }
+
+    pub fn is_equality(self) -> bool {
+        matches!(self, Self::Equal | Self::NotEqual)
+    }
 }
 
 /// The operators with their precedence. Those of equal precedence associate to the right.
@@ -51,8 +89,6 @@ pub(crate) struct Pipeline {
     pub(super) filters: Vec<(Filter, Vec<Operand>)>,
     /// An undefined variable is no error if the first filter is `default`.
     pub(super) has_default: bool,
-    /// Whether the last filter turns the value into a string of JSON.
-    pub ends_in_json: bool,
 }
 
 /// The text that is still to be parsed.
@@ -106,7 +142,6 @@ impl<'a> Cursor<'a> {
             terms: self.terms()?,
             filters: Vec::new(),
             has_default: false,
-            ends_in_json: false,
         };
         while !self.rest().is_empty() && !self.0.starts_with([')', ',']) {
             self.expect("|")?;
@@ -116,7 +151,6 @@ impl<'a> Cursor<'a> {
             let name = self.word();
             let filter = filters::find(name).ok_or_else(|| format!("undefined filter: {name}"))?;
             pipeline.has_default |= pipeline.filters.is_empty() && name == "default";
-            pipeline.ends_in_json = matches!(name, "json" | "jsonify" | "inspect");
             pipeline.filters.push((filter, self.arguments()?));
         }
         Ok(pipeline)

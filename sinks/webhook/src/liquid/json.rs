@@ -7,13 +7,13 @@ use mz_sink_guest::json_text::plain_string;
 use mz_sink_guest::text::Type;
 use serde_json::value::RawValue;
 
-use super::{MAX_DEPTH, Value};
+use super::{MAX_DEPTH, Meaning, Value};
 
 /// Leaves room for the levels that a template adds.
 const MAX_PARSED_DEPTH: usize = MAX_DEPTH / 2;
 
 impl Value {
-    /// `ty` shows which strings are numbers, and which numbers are exact.
+    /// `ty` shows which strings are numbers or times, and which numbers are exact.
     pub fn from_json(json: &str, ty: &Type) -> Option<Self> {
         parse(json, ty, 0)
     }
@@ -32,7 +32,7 @@ fn parse(json: &str, ty: &Type, depth: usize) -> Option<Value> {
             if is_exact(ty) || matches!(ty, Type::Float32 | Type::Float64) {
                 Value::Quoted(text)
             } else {
-                Value::String(text)
+                Value::String(text, Meaning::of(ty))
             }
         }
         b'[' | b'{' if depth == MAX_PARSED_DEPTH => Value::Verbatim(json.into()),

@@ -1,25 +1,30 @@
 //! The Liquid dialect of LiquidJS 10, with strict variables and filters and lenient conditions.
 //!
-//! Released templates must keep their output. The `liquid` crate follows Ruby instead (integer
+//! The `liquid` crate follows Ruby instead (integer
 //! division, other coercions and filters), and cannot return values apart from literal text, which
 //! escaping and the URL guards need. For the same reason, tags that write by themselves, such as
 //! `echo` and `capture`, do not exist.
 
+mod comparisons;
 mod condition;
 mod decimal;
 mod expression;
 mod filters;
 mod json;
+mod missing;
 mod parse;
 mod render;
+mod time;
 mod value;
 
+pub(crate) use comparisons::{Problem, check_comparisons};
 pub(crate) use condition::Condition;
+pub(crate) use missing::Deletion;
 pub(crate) use parse::{Node, parse};
 pub(crate) use render::{Rendered, render};
-pub(crate) use value::{Object, Value, is_json, is_space, quoted};
+pub(crate) use value::{Meaning, Object, Value, is_json, is_space, quoted};
 
-/// The error of a render may contain row values.
+/// The error of a render never contains row values, because dead letters and logs show it.
 pub(crate) type Result<T> = std::result::Result<T, String>;
 
 /// Bounds recursion, so that no template overflows the stack.

@@ -18,7 +18,7 @@ pub(crate) enum Node {
 
 impl Node {
     /// Visits this node and all nodes in it, in the order of the source.
-    pub fn visit(&self, visitor: &mut impl FnMut(&Self)) {
+    pub(super) fn visit<'a>(&'a self, visitor: &mut impl FnMut(&'a Self)) {
         visitor(self);
         let blocks: Vec<_> = match self {
             Self::If(branches, last) => branches

@@ -5,15 +5,20 @@ use std::collections::BTreeMap;
 
 use mz_sink_guest::Clock;
 
-use super::expression::{Operand, Operator, Pipeline, Term};
+use super::expression::{Operand, Operator, Pipeline, Term, written};
 use super::parse::Loop;
-use super::{Node, Object, Result, Value, deeper};
+use super::{Meaning, Node, Object, Result, Value, deeper};
 
 /// Roughly how many bytes one render may allocate.
 const MAX_BYTES: usize = 64 << 20;
 
 /// Counting steps instead of time gives a row the same outcome on a busy machine.
 const MAX_STEPS: usize = 2_000_000;
+
+pub(super) const TOO_LARGE: &str = "it needs more than 64 MiB";
+
+pub(super) const TOO_LONG: &str =
+    "it takes more than two million steps, as a loop over a long list can";
 
 /// Literal texts, and the values between them, which are not escaped yet.
 #[derive(Default)]
@@ -94,7 +99,7 @@ impl<'a> Context<'a> {
     /// Fails if allocating `bytes` more would exceed the limit.
     pub fn check_space(&self, bytes: usize) -> Result<()> {
         if bytes > MAX_BYTES - self.bytes {
-            return Err("memory alloc limit exceeded".into());
+            return Err(TOO_LARGE.into());
         }
         Ok(())
     }
@@ -108,7 +113,7 @@ impl<'a> Context<'a> {
     fn step(&mut self, steps: usize) -> Result<()> {
         self.steps += steps;
         if self.steps > MAX_STEPS {
-            return Err("template render limit exceeded".into());
+            return Err(TOO_LONG.into());
         }
         Ok(())
     }
@@ -165,10 +170,9 @@ impl<'a> Context<'a> {
                 let subject = self.pipeline(subject, true)?;
                 let mut flow = None;
                 for (values, body) in branches {
-                    let matches = self
-                        .operands(values, true)?
-                        .iter()
-                        .any(|value| subject.equals(value));
+                    let values = self.operands(values, true)?.into_iter();
+                    let mut values = values.map(|value| self.beside(&subject, value));
+                    let matches = values.any(|value| subject.equals(&value));
                     if matches && matches!(flow, None | Some(Flow::Next)) {
                         flow = Some(self.block(body)?);
                     }
@@ -243,7 +247,7 @@ impl<'a> Context<'a> {
         for term in terms {
             let value = match term {
                 Term::Operand(operand) => self.operand(operand, lenient)?,
-                Term::Operator(operator) => Value::Bool(apply(*operator, &mut stack)),
+                Term::Operator(operator) => Value::Bool(self.apply(*operator, &mut stack)?),
             };
             stack.push(value);
         }
@@ -292,8 +296,10 @@ impl<'a> Context<'a> {
                     ) {
                         Value::Undefined if lenient => return Ok(Value::Null),
                         Value::Undefined => {
-                            let path = Value::Array(keys[..=index].into());
-                            return Err(format!("undefined variable: {}", path.joined(".")));
+                            return Err(format!(
+                                "undefined variable: {}",
+                                written(&path[..=index])
+                            ));
                         }
                         found => Some(found),
                     };
@@ -308,7 +314,7 @@ impl<'a> Context<'a> {
     fn find_static(&self, path: &[Operand]) -> Option<Value> {
         let mut found: Option<&Value> = None;
         for key in path {
-            let Operand::Literal(Value::String(name)) = key else {
+            let Operand::Literal(Value::String(name, _)) = key else {
                 return None;
             };
             found = Some(match found {
@@ -328,28 +334,54 @@ impl<'a> Context<'a> {
             .or_else(|| self.assigned.get(name))
             .or_else(|| self.globals.get(name))
     }
+
+    /// Returns what `value` stands for in a comparison with `other`. Beside a timestamp, `now` is the
+    /// event's own time, so that a repeated event has the same result.
+    fn beside(&self, other: &Value, value: Value) -> Value {
+        if other.time_kind() == Some(Meaning::Instant)
+            && let Some(event_time) = self.globals.get("timestamp")
+        {
+            return value.resolve_now(event_time);
+        }
+        value
+    }
+
+    /// Applies `operator` to the values that it takes from the top of `stack`.
+    pub fn apply(&self, operator: Operator, stack: &mut Vec<Value>) -> Result<bool> {
+        let right = stack.pop().unwrap_or_default();
+        if operator == Operator::Not {
+            return Ok(!right.is_truthy());
+        }
+        let left = self.beside(&right, stack.pop().unwrap_or_default());
+        let right = self.beside(&left, right);
+        let order = |is_wanted: fn(Ordering) -> bool| match left.compare(&right) {
+            Some(ordering) => Ok(is_wanted(ordering)),
+            None if left.is_nil() || right.is_nil() => Ok(false),
+            None if left.time_kind().or(right.time_kind()).is_some() => {
+                Err("a time is compared with a value that is not such a time".to_owned())
+            }
+            None => Ok(false),
+        };
+        Ok(match operator {
+            Operator::Equal => left.equals(&right),
+            Operator::NotEqual => !left.equals(&right),
+            Operator::AtLeast => order(Ordering::is_ge)?,
+            Operator::AtMost => order(Ordering::is_le)?,
+            Operator::Greater => order(Ordering::is_gt)?,
+            Operator::Less => order(Ordering::is_lt)?,
+            Operator::Contains => contains(&left, &right),
+            Operator::And => left.is_truthy() && right.is_truthy(),
+            Operator::Or | Operator::Not => left.is_truthy() || right.is_truthy(),
+        })
+    }
 }
 
-fn apply(operator: Operator, stack: &mut Vec<Value>) -> bool {
-    let right = stack.pop().unwrap_or_default();
-    let left = stack
-        .pop_if(|_| operator != Operator::Not)
-        .unwrap_or_default();
-    match operator {
-        Operator::Equal => left.equals(&right),
-        Operator::NotEqual => !left.equals(&right),
-        Operator::AtLeast => left.compare(&right).is_some_and(Ordering::is_ge),
-        Operator::AtMost => left.compare(&right).is_some_and(Ordering::is_le),
-        Operator::Greater => left.compare(&right).is_some_and(Ordering::is_gt),
-        Operator::Less => left.compare(&right).is_some_and(Ordering::is_lt),
-        Operator::Contains => match &left {
-            Value::Array(items) => items.iter().any(|item| item.equals(&right)),
-            Value::String(text) | Value::Quoted(text) if right.is_nil() => text.contains("null"),
-            Value::String(text) | Value::Quoted(text) => text.contains(&*right.joined(",")),
-            _ => false,
-        },
-        Operator::Not => !right.is_truthy(),
-        Operator::And => left.is_truthy() && right.is_truthy(),
-        Operator::Or => left.is_truthy() || right.is_truthy(),
+fn contains(whole: &Value, part: &Value) -> bool {
+    match whole {
+        Value::Array(items) => items.iter().any(|item| item.equals(part)),
+        Value::String(text, _) | Value::Quoted(text) => {
+            !part.is_nil() && text.contains(&*part.joined(","))
+        }
+        _ => false,
     }
 }

@@ -1,4 +1,4 @@
-//! Template values, with JavaScript's conversions. Only the exact numbers of a row differ.
+//! Template values, with JavaScript's conversions. Exact numbers, times and the order of null differ.
 
 use std::borrow::Cow;
 use std::cell::Cell;
@@ -6,6 +6,8 @@ use std::cmp::Ordering;
 use std::rc::Rc;
 
 use mz_sink_guest::json_text::push_quoted;
+
+use super::time::compare_times;
 
 #[derive(Clone, Default)]
 pub(crate) enum Value {
@@ -22,7 +24,7 @@ pub(crate) enum Value {
     /// A number that a row has as a JSON string, such as a `numeric`. It is written as that string,
     /// and otherwise behaves like [`Self::Exact`].
     Quoted(Rc<str>),
-    String(Rc<str>),
+    String(Rc<str>, Meaning),
     Array(Rc<[Value]>),
     Object(Rc<Object>),
     /// The result of `as_json`. It stays text, because parsing could round its numbers.
@@ -37,6 +39,22 @@ pub(crate) enum Value {
     Nil,
     Empty,
     Blank,
+}
+
+/// The kind of value that a string spells, which decides how it is compared and escaped.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Meaning {
+    Text,
+    /// A date or a timestamp.
+    Instant,
+    TimeOfDay,
+    Interval,
+    /// The result of `json`.
+    Json,
+    /// Percent-encoded text in which `+` is a space.
+    FormEncoded,
+    /// Percent-encoded text in which `+` stands for itself.
+    UriEncoded,
 }
 
 /// Ordered fields. Reads are recorded, so that the URL guards know which columns a template used.
@@ -110,7 +128,7 @@ impl Value {
             Self::Number(_) | Self::Plain(_) | Self::Exact(_) | Self::Quoted(_) => {
                 self.operand() != 0.0
             }
-            Self::String(text) => !text.is_empty(),
+            Self::String(text, _) => !text.is_empty(),
             _ => self.is_truthy(),
         }
     }
@@ -129,7 +147,7 @@ impl Value {
             Self::Number(number) | Self::Plain(number) => {
                 ryu_js::Buffer::new().format(*number).to_owned().into()
             }
-            Self::String(text)
+            Self::String(text, _)
             | Self::Exact(text)
             | Self::Quoted(text)
             | Self::Json(text)
@@ -174,7 +192,7 @@ impl Value {
         let pair = |(name, value): (&str, &Value)| Self::from_iter([name.into(), value.clone()]);
         match self {
             Self::Array(items) => items.clone(),
-            Self::String(text) | Self::Quoted(text) if !text.is_empty() => [self.clone()].into(),
+            Self::String(text, _) | Self::Quoted(text) if !text.is_empty() => [self.clone()].into(),
             Self::Object(object) => object.iter().map(pair).collect(),
             Self::Placeholder => [Self::Placeholder].into(),
             _ => [].into(),
@@ -201,14 +219,14 @@ impl Value {
             (Self::Array(items), "first") => items.first().cloned(),
             (Self::Array(items), "last") => items.last().cloned(),
             (Self::Array(items), _) => index().and_then(|index| items.get(index).cloned()),
-            (Self::String(text) | Self::Quoted(text), "size" | "length") => {
+            (Self::String(text, _) | Self::Quoted(text), "size" | "length") => {
                 Some(text.encode_utf16().count().into())
             }
-            (Self::String(text) | Self::Quoted(text), _) => index()
+            (Self::String(text, _) | Self::Quoted(text), _) => index()
                 .and_then(|index| text.encode_utf16().nth(index))
                 .map(|unit| String::from_utf16_lossy(&[unit]).into()),
             (Self::Json(text), _) => {
-                Some(Self::object([("text", Self::String(text.clone()))]).field(name))
+                Some(Self::object([("text", text.clone().into())]).field(name))
             }
             (Self::Object(object), _) => {
                 let size = || (name == "size").then(|| object.0.len().into());
@@ -223,24 +241,29 @@ impl Value {
         match (self, other) {
             (Self::Nil, value) | (value, Self::Nil) if value.is_nil() => true,
             (Self::Blank, value) | (value, Self::Blank) => match value {
-                Self::String(text) => text.chars().all(is_space),
+                Self::String(text, _) => text.chars().all(is_space),
                 Self::Array(items) => items.is_empty(),
                 Self::Object(object) => object.0.is_empty(),
                 _ => !value.is_truthy(),
             },
             (Self::Empty, value) | (value, Self::Empty) => match value {
-                Self::String(text) => text.is_empty(),
+                Self::String(text, _) => text.is_empty(),
                 Self::Array(items) => items.is_empty(),
                 Self::Object(object) => object.0.is_empty(),
                 _ => false,
             },
             (Self::Undefined, Self::Undefined) | (Self::Null, Self::Null) => true,
+            _ if let Some(kind) = self.time_kind().or(other.time_kind()) => {
+                compare_times(kind, self, other).is_some_and(Ordering::is_eq)
+            }
             (Self::Bool(a), Self::Bool(b)) => a == b,
             (Self::Number(a), Self::Number(b)) => a == b,
-            (Self::String(a), Self::String(b)) | (Self::Verbatim(a), Self::Verbatim(b)) => a == b,
-            // Released templates compare such a number with its string.
-            (Self::Quoted(a), Self::Quoted(b) | Self::String(b))
-            | (Self::String(a), Self::Quoted(b)) => {
+            (Self::String(a, _), Self::String(b, _)) | (Self::Verbatim(a), Self::Verbatim(b)) => {
+                a == b
+            }
+            // The event has such a number as a string, so it also equals that string.
+            (Self::Quoted(a), Self::Quoted(b) | Self::String(b, _))
+            | (Self::String(a, _), Self::Quoted(b)) => {
                 a == b
                     || self
                         .decimal()
@@ -262,13 +285,17 @@ impl Value {
         }
     }
 
-    /// Two strings compare by UTF-16 code units, and everything else as numbers.
+    /// Times compare as such, two other strings by UTF-16 code units, and everything else as numbers.
+    /// Null has no order.
     pub fn compare(&self, other: &Value) -> Option<Ordering> {
         use Value::{Blank, Bool, Empty, Nil, Null, Undefined};
-        let is_numeric =
-            |value: &Value| value.is_number() || matches!(value, Undefined | Null | Bool(_));
+        let is_numeric = |value: &Value| value.is_number() || matches!(value, Bool(_));
         match (self, other) {
-            (Nil | Empty | Blank, _) | (_, Nil | Empty | Blank) => None,
+            (Undefined | Null | Nil | Empty | Blank, _)
+            | (_, Undefined | Null | Nil | Empty | Blank) => None,
+            _ if let Some(kind) = self.time_kind().or(other.time_kind()) => {
+                compare_times(kind, self, other)
+            }
             _ if is_numeric(self) || is_numeric(other) => self.compare_numbers(other),
             _ => Some(
                 self.joined(",")
@@ -295,10 +322,12 @@ impl Value {
             Self::Number(number) | Self::Plain(number) => {
                 out.push_str(ryu_js::Buffer::new().format(*number));
             }
-            Self::Bool(_) | Self::Exact(_) | Self::Verbatim(_) | Self::Placeholder => {
-                out.push_str(&self.text());
-            }
-            Self::String(text) | Self::Quoted(text) => push_quoted(text, out),
+            Self::Bool(_)
+            | Self::Exact(_)
+            | Self::Json(_)
+            | Self::Verbatim(_)
+            | Self::Placeholder => out.push_str(&self.text()),
+            Self::String(text, _) | Self::Quoted(text) | Self::Raw(text) => push_quoted(text, out),
             Self::Array(items) => {
                 out.push('[');
                 push_members(items.iter().map(|item| (None, item)), indent, out);
@@ -310,13 +339,6 @@ impl Value {
                 push_members(members, indent, out);
                 out.push('}');
             }
-            // These are objects in LiquidJS, and released templates render them as such.
-            Self::Json(text) => {
-                Self::object([("text", Self::String(text.clone()))]).push_json(indent, out);
-            }
-            Self::Raw(text) => {
-                Self::object([("value", Self::String(text.clone()))]).push_json(indent, out);
-            }
             Self::Nil | Self::Empty | Self::Blank => out.push_str("{}"),
         }
     }
@@ -325,7 +347,7 @@ impl Value {
     pub(super) fn weight(&self, depth: usize) -> super::Result<usize> {
         let nested = |value: &Value| Ok(1 + value.weight(super::deeper(depth)?)?);
         match self {
-            Self::String(text)
+            Self::String(text, _)
             | Self::Exact(text)
             | Self::Quoted(text)
             | Self::Json(text)
@@ -402,13 +424,19 @@ pub(crate) fn quoted(text: &str) -> String {
 
 impl From<&str> for Value {
     fn from(text: &str) -> Self {
-        Self::String(text.into())
+        Self::String(text.into(), Meaning::Text)
     }
 }
 
 impl From<String> for Value {
     fn from(text: String) -> Self {
-        Self::String(text.into())
+        Self::String(text.into(), Meaning::Text)
+    }
+}
+
+impl From<Rc<str>> for Value {
+    fn from(text: Rc<str>) -> Self {
+        Self::String(text, Meaning::Text)
     }
 }
 

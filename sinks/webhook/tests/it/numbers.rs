@@ -1,7 +1,7 @@
 //! Templates compare, sort and calculate with the numbers of every SQL type.
 
 use mz_sink_guest::testing::{JsonBatch, set_value_types};
-use mz_sink_guest::{Diagnose, Sink, View};
+use mz_sink_guest::{Sink, View};
 use serde_json::json;
 
 use crate::host::{Host, column};
@@ -232,37 +232,5 @@ fn the_numbers_in_typed_values_are_exact() {
         };
         set_value_types(&view, &[sql, sql]);
         assert_eq!(render(body, ty, a, "null"), expected, "{sql}");
-    }
-}
-
-#[test]
-fn the_filter_json_causes_a_warning_only_in_the_place_of_a_json_value() {
-    for (body, content_type, is_warned) in [
-        ("{{ row | json }}", "application/json", true),
-        (
-            r#"{"a": {% if count %}{{ row.a | json }}{% endif %}}"#,
-            "application/json",
-            true,
-        ),
-        (
-            r#"{"text": "now {{ row | json }}", "row": {{ row }}}"#,
-            "application/json",
-            false,
-        ),
-        ("{{ row | json | as_json }}", "application/json", false),
-        ("{{ row | json }}", "text/plain", false),
-    ] {
-        let config = json!({ "url": "https://h", "body": body, "headers": { "content-type": content_type } });
-        let host = Host::default();
-        let mut sink = host
-            .open(&config, &json!([["v", [0], ["a int64"]]]))
-            .unwrap();
-        let warnings = sink.diagnose().unwrap();
-        assert_eq!(warnings.len(), usize::from(is_warned), "{body}");
-        assert!(
-            warnings
-                .iter()
-                .all(|warning| warning.contains("`{{ row }}`"))
-        );
     }
 }

@@ -1,7 +1,7 @@
 //! Writes of which the endpoint accepts only some events.
 
 use mz_sink_guest::testing::JsonBatch;
-use mz_sink_guest::{Batch, Chunk, Diagnose, Error, Info, PullError, Result, Sink};
+use mz_sink_guest::{Batch, Chunk, Error, Info, PullError, Result, Sink};
 use serde_json::{Value, json};
 
 use crate::host::Host;
@@ -35,8 +35,8 @@ impl Batch for Acknowledging {
     }
 }
 
-/// Writes four events, and returns the result, the acknowledged positions and the warnings of `check`.
-fn write(host: &Host, mut config: Value) -> (Result, Vec<u64>, Vec<String>) {
+/// Writes four events, and returns the result and the acknowledged positions.
+fn write(host: &Host, mut config: Value) -> (Result, Vec<u64>) {
     config["url"] = json!("https://h");
     let mut sink = host
         .open(&config, &json!([["v", [0], ["id int64"]]]))
@@ -47,7 +47,7 @@ fn write(host: &Host, mut config: Value) -> (Result, Vec<u64>, Vec<String>) {
     batch.info.upper = 6;
     let mut batch = Acknowledging(batch, Vec::new());
     let written = sink.write(&mut batch, None, "");
-    (written, batch.1, sink.diagnose().unwrap())
+    (written, batch.1)
 }
 
 /// Writes four events to an endpoint that responds with 207 and a result for two events.
@@ -56,8 +56,8 @@ fn write_with_multi_status(config: Value) -> (Result, Vec<u64>) {
     let body = r#"{"items":[{"status":200},{"status":207}]}"#;
     host.responses
         .replace(vec![json!([207, [], body]); 4].into());
-    let (written, acknowledged, checked) = write(&host, config);
-    assert_eq!((host.warnings.take(), checked), (vec![], vec![]));
+    let (written, acknowledged) = write(&host, config);
+    assert_eq!(host.warnings.take(), [""; 0]);
     (written, acknowledged)
 }
 
@@ -100,7 +100,7 @@ fn a_long_wait_fails_the_write_at_once_and_accepted_events_are_acknowledged() {
             let wait = |seconds: &str| json!([status, [["retry-after", seconds]], ""]);
             host.responses
                 .replace([json!(204), wait("600"), wait("7200"), json!(204)].into());
-            let (written, acknowledged, _) = write(&host, config.clone());
+            let (written, acknowledged) = write(&host, config.clone());
             let Err(Error::Retryable(failure)) = written else {
                 panic!("{written:?}");
             };

@@ -72,7 +72,9 @@ impl Expired {
 
     /// Returns the frontier from which `view` resumes, if the sink resumes from `from`.
     pub(super) fn start_of(&self, view: usize, from: Frontier) -> Frontier {
-        self.starts.get(&view).map_or(from, |start| from.max(*start))
+        self.starts
+            .get(&view)
+            .map_or(from, |start| from.max(*start))
     }
 
     /// Records that the history of `view` does not reach `from`. Returns true if that was not known.

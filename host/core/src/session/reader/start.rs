@@ -36,7 +36,8 @@ impl Reader {
             let committed = if self.expired.contains(view) {
                 present
             } else {
-                from.map(|from| self.expired.start_of(view, from)).or(present)
+                from.map(|from| self.expired.start_of(view, from))
+                    .or(present)
             };
             self.report_margin(found, frontiers, committed, cx);
         }
@@ -246,7 +247,9 @@ impl Reader {
                 (Some(as_of), _) if plan.skips.contains(&view) => {
                     Start::Resume(as_of.saturating_add(1))
                 }
-                (Some(as_of), from) => Start::Resume(self.expired.start_of(view, from.unwrap_or(as_of))),
+                (Some(as_of), from) => {
+                    Start::Resume(self.expired.start_of(view, from.unwrap_or(as_of)))
+                }
             })
             .collect();
         let snapshot_at = if plan.snapshots.is_empty() {

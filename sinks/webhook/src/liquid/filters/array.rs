@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::Filter::{self, Array, General};
 use super::{Arguments, Context, math};
 use crate::liquid::expression::Cursor;
+use crate::liquid::render::{TOO_LARGE, TOO_LONG};
 use crate::liquid::{Object, Result, Value};
 
 pub(super) fn find(name: &str) -> Option<Filter> {
@@ -41,7 +42,7 @@ pub(super) fn find(name: &str) -> Option<Filter> {
         "sort" => Array(|items, args| sort(items, |item| select(item, args))),
         "sort_natural" => Array(|items, args| {
             sort(items, |item| match select(item, args) {
-                key if key.is_nil() || key.is_exact() => key,
+                key if key.is_nil() || key.is_exact() || key.time_kind().is_some() => key,
                 key => key.joined(",").to_lowercase().into(),
             })
         }),
@@ -82,7 +83,7 @@ fn join(items: &[Value], separator: &str) -> String {
 fn end(input: &Value, is_last: bool) -> Value {
     match input {
         Value::Array(_) => input.field(if is_last { "last" } else { "first" }),
-        Value::String(text) | Value::Quoted(text) => {
+        Value::String(text, _) | Value::Quoted(text) => {
             let character = if is_last {
                 text.chars().next_back()
             } else {
@@ -144,12 +145,15 @@ fn sort(items: &[Value], key: impl Fn(&Value) -> Value) -> Value {
     let is_numeric = keyed.iter().any(|(key, _)| {
         key.is_number() || matches!(key, Value::Bool(_) | Value::Empty | Value::Blank)
     });
+    let time_kind = keyed.iter().find_map(|(key, _)| key.time_kind());
     keyed.sort_by(|(a, _), (b, _)| {
         if a.is_nil() || b.is_nil() {
             a.is_nil().cmp(&b.is_nil())
         } else if is_numeric {
             let rounded = a.number().total_cmp(&b.number());
             rounded.then_with(|| a.exact_operand().cmp(&b.exact_operand()))
+        } else if let Some(kind) = time_kind {
+            kind.micros(&a.text()).cmp(&kind.micros(&b.text()))
         } else {
             a.compare(b).unwrap_or(Ordering::Equal)
         }
@@ -231,10 +235,16 @@ impl Query {
             path if path.starts_with('[') => ("item".into(), format!("item{path}").into()),
             path => ("item".into(), format!("item.{path}").into()),
         };
-        let pipeline = Cursor(&source).pipeline()?;
+        // The source can be a value of the row, which an error must not quote.
+        let pipeline = Cursor(&source).pipeline();
+        let pipeline = pipeline.map_err(|_| "a filter has an invalid property or expression")?;
         let evaluate = |item: &Value| {
             let locals = Object::new([(&*variable, item.clone())]);
-            let value = context.with(locals, |context| context.pipeline(&pipeline, false))?;
+            let value = context.with(locals, |context| context.pipeline(&pipeline, false));
+            let value = value.map_err(|reason| match &*reason {
+                TOO_LARGE | TOO_LONG => reason,
+                _ => "an item lacks the property that a filter reads, or has the wrong type".into(),
+            })?;
             if self.has_expression || self.kind == QueryKind::GroupBy {
                 context.allocate(value.weight(0)?)?;
                 return Ok(value);

@@ -7,7 +7,8 @@ use hmac::{Hmac, KeyInit as _, Mac as _};
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
 use sha2::{Digest as _, Sha256};
 
-use super::Filter::{self, General, Text};
+use super::Filter::{self, Code, Text};
+use crate::liquid::{Meaning, Value};
 use crate::url::{COMPONENT, RESERVED};
 
 const NOT_IN_URI: &AsciiSet = &CONTROLS
@@ -29,23 +30,26 @@ pub(super) fn find(name: &str) -> Option<Filter> {
         "escape_once" => Text(|text, _| escape_html(text, true)),
         "newline_to_br" => Text(|text, _| text.replace("\r\n", "\n").replace('\n', "<br />\n")),
         "strip_html" => Text(|text, _| strip_html(text)),
-        "url_encode" => Text(|text, _| form_encode(text, COMPONENT)),
-        "cgi_escape" => Text(|text, _| form_encode(text, RESERVED)),
-        "uri_escape" => Text(|text, _| utf8_percent_encode(text, NOT_IN_URI).to_string()),
-        "url_decode" => General(|input, _, _| {
-            let text = input.text().replace('+', " ");
+        "url_encode" => Code(|text| Ok(form_encode(text, COMPONENT))),
+        "cgi_escape" => Code(|text| Ok(form_encode(text, RESERVED))),
+        "uri_escape" => Code(|text| {
+            let encoded = utf8_percent_encode(text, NOT_IN_URI).to_string();
+            Ok(Value::String(encoded.into(), Meaning::UriEncoded))
+        }),
+        "url_decode" => Code(|text| {
+            let text = text.replace('+', " ");
             let decoded = percent_decode_str(&text).decode_utf8();
             Ok(decoded
                 .map_err(|_| "the input of url_decode is not UTF-8")?
                 .as_ref()
                 .into())
         }),
-        "base64_encode" => Text(|text, _| STANDARD.encode(text)),
-        "base64_decode" => General(|input, _, _| {
+        "base64_encode" => Code(|text| Ok(STANDARD.encode(text).into())),
+        "base64_decode" => Code(|text| {
             let lenient = GeneralPurposeConfig::new()
                 .with_decode_allow_trailing_bits(true)
                 .with_decode_padding_mode(DecodePaddingMode::Indifferent);
-            let text: String = input.text().split_ascii_whitespace().collect();
+            let text: String = text.split_ascii_whitespace().collect();
             let bytes = GeneralPurpose::new(&base64::alphabet::STANDARD, lenient).decode(text);
             let bytes = bytes.map_err(|_| "the input of base64_decode is not Base64")?;
             Ok(String::from_utf8_lossy(&bytes).as_ref().into())
@@ -60,10 +64,9 @@ pub(super) fn find(name: &str) -> Option<Filter> {
     })
 }
 
-fn form_encode(text: &str, set: &'static AsciiSet) -> String {
-    utf8_percent_encode(text, set)
-        .to_string()
-        .replace("%20", "+")
+fn form_encode(text: &str, set: &'static AsciiSet) -> Value {
+    let encoded = utf8_percent_encode(text, set).to_string();
+    Value::String(encoded.replace("%20", "+").into(), Meaning::FormEncoded)
 }
 
 fn escape_html(text: &str, keep_entities: bool) -> String {

@@ -9,11 +9,13 @@ mod string;
 use std::borrow::Cow;
 
 use super::render::Context;
-use super::{Result, Value, is_json};
+use super::{Meaning, Result, Value, is_json};
 
 #[derive(Clone, Copy)]
 pub(super) enum Filter {
     Text(fn(&str, Arguments) -> String),
+    /// A filter that sets or removes the encoding of a string.
+    Code(fn(&str) -> Result<Value>),
     Math(math::Math),
     Array(fn(&[Value], Arguments) -> Value),
     General(fn(&Value, Arguments, &mut Context) -> Result<Value>),
@@ -22,14 +24,29 @@ pub(super) enum Filter {
 
 impl Filter {
     pub fn apply(self, input: &Value, arguments: &[Value], context: &mut Context) -> Result<Value> {
-        let arguments = Arguments(arguments);
-        match self {
-            Self::Text(filter) => Ok(filter(&input.text(), arguments).into()),
-            Self::Math(filter) => Ok(filter.apply(input, arguments)),
-            Self::Array(filter) => Ok(filter(input.items(), arguments)),
-            Self::General(filter) => filter(input, arguments, context),
-            Self::Query(query) => query.apply(input, arguments, context),
-        }
+        let args = Arguments(arguments);
+        let result = match self {
+            Self::Code(filter) => return filter(&input.text()),
+            Self::Text(filter) => filter(&input.text(), args).into(),
+            Self::Math(filter) => filter.apply(input, args),
+            Self::Array(filter) => filter(input.items(), args),
+            Self::General(filter) => filter(input, args, context)?,
+            Self::Query(query) => query.apply(input, args, context)?,
+        };
+        // An edit of percent-encoded text, such as `replace: '+', '%20'`, leaves it encoded.
+        let encoding = [input]
+            .into_iter()
+            .chain(arguments)
+            .find_map(|value| match value {
+                Value::String(_, meaning @ (Meaning::FormEncoded | Meaning::UriEncoded)) => {
+                    Some(*meaning)
+                }
+                _ => None,
+            });
+        Ok(match (result, encoding) {
+            (Value::String(text, Meaning::Text), Some(encoding)) => Value::String(text, encoding),
+            (result, _) => result,
+        })
     }
 }
 
@@ -84,12 +101,12 @@ fn general(name: &str) -> Option<Filter> {
         "json" | "jsonify" | "inspect" => |input, args, _| {
             let indent = match args.get(0) {
                 width if width.is_number() => " ".repeat((width.number() as usize).min(10)),
-                Value::String(text) => text.chars().take(10).collect(),
+                Value::String(text, _) => text.chars().take(10).collect(),
                 _ => String::new(),
             };
             Ok(match input {
                 Value::Undefined => Value::Undefined,
-                _ => input.json(&indent).into(),
+                _ => Value::String(input.json(&indent).into(), Meaning::Json),
             })
         },
         "to_integer" => |input, _, _| {
@@ -105,7 +122,9 @@ fn general(name: &str) -> Option<Filter> {
             text if input.is_exact() && is_json(&text) => Ok(Value::Exact(text.into())),
             // Pass typed values through, because the examples that `open` renders may miss this
             // branch.
-            text if context.is_typed && !(matches!(input, Value::String(_)) && is_json(&text)) => {
+            text if context.is_typed
+                && !(matches!(input, Value::String(_, _)) && is_json(&text)) =>
+            {
                 Ok(input.clone())
             }
             text if is_json(&text) => Ok(Value::Json(text.into())),
