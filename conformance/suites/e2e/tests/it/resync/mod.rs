@@ -21,6 +21,7 @@ mod ledger;
 mod machines;
 mod notifications;
 mod numbers;
+mod omitted;
 mod once;
 mod other_protocols;
 mod outdated_events;

@@ -1,6 +1,6 @@
 //! A webhook sends only the events that matter, and says so before it sends every row again.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 
 use serde_json::Value;
@@ -11,7 +11,7 @@ const README: &str = include_str!("../../../../../../sinks/webhook/README.md");
 
 impl Site {
     /// Configures a webhook from the `source` settings and the text of its `[sink]` table.
-    fn configure_notifier(&self, source: &str, sink: &str) {
+    pub(super) fn configure_notifier(&self, source: &str, sink: &str) {
         let url = self.receiver.url();
         let config = format!(
             "version = 2\nsink_id = 's'\ncomponent.file = 'webhook'\ncheckpoint.store = 'file:s.checkpoint'\n\
@@ -21,7 +21,7 @@ impl Site {
     }
 
     /// Runs the sink once, and returns the keys of its events.
-    async fn keys_of_run(&mut self) -> Vec<i64> {
+    pub(super) async fn keys_of_run(&mut self) -> Vec<i64> {
         self.command("run --once", 0).await;
         self.new_events().into_iter().map(|(key, _)| key).collect()
     }
@@ -48,6 +48,7 @@ async fn the_recipe_sends_one_message_for_each_crossing_through_kills_and_lost_h
     site.sql(&[
         "CREATE TABLE data.budgets (team text NOT NULL, spent numeric, budget numeric)",
         "INSERT INTO data.budgets VALUES ('a', 9, 95), ('b', 90, 95), ('c', 0, 10), ('old', 7, 5)",
+        "INSERT INTO data.budgets VALUES ('none', 0, NULL), ('new', NULL, 5)",
     ])
     .await;
     let (_, recipe) = README.split_once("hooks/budgets\"\n").unwrap();
@@ -74,6 +75,8 @@ async fn the_recipe_sends_one_message_for_each_crossing_through_kills_and_lost_h
     host.kill_9().unwrap();
     site.receiver.refuse(|_| None);
     spend("c", "10.5").await;
+    spend("none", "5").await;
+    spend("new", "8").await;
     spend("old", "8").await;
     site.world.lose_history(BUDGETS).await.unwrap();
     let mut host = site.start("run");
@@ -82,11 +85,65 @@ async fn the_recipe_sends_one_message_for_each_crossing_through_kills_and_lost_h
     site.world.lose_history(BUDGETS).await.unwrap();
     site.command("run --once", 0).await;
 
-    let expected = ["a is 1", "a is 10.1", "b is 2", "c is 0.5"];
+    let expected = ["a is 1", "a is 10.1", "b is 2", "c is 0.5", "new is 3"];
     assert_eq!(
         site.messages(),
         expected.map(|start| format!("{start} over its budget"))
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
+async fn each_condition_in_the_manual_sends_what_it_promises_through_a_kill_a_gap_and_nulls() {
+    for (promise, format, expected) in [
+        ("only new rows", "before-after", &[6, 7, 8][..]),
+        ("only shipments", "before-after", &[1, 2, 6]),
+        ("large orders, and all deletions", "plain", &[4, 5, 7]),
+    ] {
+        let (_, row) = README.split_once(&format!("| {promise} | `")).unwrap();
+        let (when, _) = row.split_once('`').unwrap();
+        let site = Site::new().await;
+        site.sql(&[
+            "CREATE TABLE data.sales (id int NOT NULL, state text, total numeric)",
+            "INSERT INTO data.sales VALUES (1, 'paid', 1), (2, NULL, NULL), (3, 'shipped', 1), \
+             (4, 'shipped', NULL), (5, 'paid', 1)",
+        ])
+        .await;
+        let sink = format!("snapshot = 'ignore'\nevent_format = '{format}'\nwhen = \"{when}\"");
+        site.configure_notifier("object = 'data.sales', key = 'id'", &sink);
+        let mut host = site.start("run");
+        site.committed(&mut host).await;
+        site.receiver.refuse(|_| Some(503));
+        site.sql(&[
+            "UPDATE data.sales SET state = 'shipped' WHERE id = 1",
+            "INSERT INTO data.sales VALUES (7, 'paid', 1000), (8, NULL, NULL)",
+        ])
+        .await;
+        host.until_logged("http-503").await;
+        host.kill_9().unwrap();
+        site.receiver.refuse(|_| None);
+        site.sql(&[
+            "INSERT INTO data.sales VALUES (6, 'paid', NULL)",
+            "UPDATE data.sales SET state = 'shipped' WHERE id IN (2, 6)",
+            "UPDATE data.sales SET total = NULL WHERE id = 3",
+            "DELETE FROM data.sales WHERE id = 4",
+            "UPDATE data.sales SET total = 2000 WHERE id = 5",
+        ])
+        .await;
+        let sales = "materialize.data.sales";
+        site.world.lose_history(sales).await.unwrap();
+        site.command("run --once", 0).await;
+        let received = site.receiver.received();
+        let ids = received.iter().map(|request| {
+            let body: Value = serde_json::from_slice(&request.body).unwrap();
+            body["row"]["id"].as_i64().unwrap()
+        });
+        assert_eq!(
+            Vec::from_iter(BTreeSet::from_iter(ids)),
+            expected,
+            "{promise}"
+        );
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,0 +1,145 @@
+//! With `snapshot = "ignore"`, an added view loses no change that follows its omitted snapshot.
+
+use super::Site;
+
+const BLUE: &str = "{ object = 'data.blue', key = 'k' }";
+const GREEN: &str = "{ object = 'data.green', key = 'k' }";
+const RETAINED: &str = "{ object = 'public.orders_v2', key = 'k' }";
+const IGNORE: &str = "snapshot = 'ignore'";
+
+impl Site {
+    /// Creates `orders_v2`, which has the rows of `table` and keeps their history.
+    async fn retain(&self, table: &str) {
+        let create = format!(
+            "CREATE MATERIALIZED VIEW public.orders_v2 WITH (RETAIN HISTORY FOR '1h') \
+             AS SELECT k, v FROM {table}"
+        );
+        self.sql(&[&create]).await;
+    }
+
+    fn configure_views(&self, views: &[&str], source: &str, sink: &str) {
+        self.configure_notifier(&format!("views = [{}]{source}", views.join(", ")), sink);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
+async fn a_kill_before_the_other_views_changes_are_delivered_loses_no_change_of_an_added_view() {
+    for format in ["plain", "before-after"] {
+        let sink = format!("{IGNORE}\nevent_format = '{format}'");
+        let mut site = Site::new().await;
+        site.configure_views(&[BLUE], "", &sink);
+        for command in ["check", "run --once"] {
+            assert!(
+                site.command(command, 0)
+                    .await
+                    .contains("omits the snapshot")
+            );
+        }
+        site.sql(&["INSERT INTO data.blue VALUES (7, 'bad')"]).await;
+        site.configure_views(&[BLUE, GREEN], "", &sink);
+        let announcement = "omits its snapshot, and sends its changes from now on";
+        assert!(site.command("check", 0).await.contains(announcement));
+
+        let refused = site.refuse_bad(503);
+        let mut host = site.start("run");
+        host.until_logged(announcement).await;
+        host.until("a refusal", async |_| !refused.lock().unwrap().is_empty())
+            .await;
+        site.sql(&[
+            "INSERT INTO data.green VALUES (8, 'h')",
+            "DELETE FROM data.green WHERE k = 6",
+        ])
+        .await;
+        host.kill_9().unwrap();
+        site.receiver.refuse(|_| None);
+        let green = "materialize.data.green";
+        site.world.lose_history(green).await.unwrap();
+        assert_eq!(site.keys_of_run().await, [6, 7, 8], "{format}");
+        assert_eq!(site.keys_of_run().await, [0; 0]);
+    }
+}
+
+/// The view is newer than the last commit, and this sink has no ledger.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
+async fn a_view_without_the_history_resumes_from_its_omitted_snapshot_after_a_kill() {
+    const STOP: &str = ", on_history_loss = 'stop'";
+    const OLD: &str = "{ object = 'public.orders', key = 'k' }";
+    let mut site = Site::new().await;
+    site.recreate("WITH (RETAIN HISTORY FOR '1h') AS SELECT k, v FROM data.blue")
+        .await;
+    site.configure_views(&[OLD], STOP, IGNORE);
+    assert_eq!(site.keys_of_run().await, [0; 0]);
+    site.sql(&["INSERT INTO data.blue VALUES (7, 'bad')"]).await;
+    site.retain("data.green").await;
+    let view = "materialize.public.orders_v2";
+    site.world.lose_history(view).await.unwrap();
+    site.configure_views(&[OLD, RETAINED], STOP, IGNORE);
+
+    let refused = site.refuse_bad(503);
+    let mut host = site.start("run");
+    host.until("a refusal", async |_| !refused.lock().unwrap().is_empty())
+        .await;
+    site.sql(&["INSERT INTO data.green VALUES (8, 'h')"]).await;
+    host.kill_9().unwrap();
+    site.receiver.refuse(|_| None);
+    site.command("check", 0).await;
+    site.command("run --once", 0).await;
+    assert_eq!(site.new_events(), [(7, false), (8, false)]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
+async fn a_view_that_has_the_history_starts_at_the_last_commit() {
+    for (views, expected) in [
+        (&[RETAINED][..], &[2, 7][..]),
+        (&[BLUE, RETAINED], &[2, 2, 7, 7]),
+    ] {
+        let mut site = Site::new().await;
+        site.retain("data.blue").await;
+        site.configure_views(&[BLUE], "", IGNORE);
+        assert_eq!(site.keys_of_run().await, [0; 0]);
+        site.sql(&[
+            "INSERT INTO data.blue VALUES (7, 'g')",
+            "DELETE FROM data.blue WHERE k = 2",
+        ])
+        .await;
+        let blue = "materialize.data.blue";
+        site.world.lose_history(blue).await.unwrap();
+        site.configure_views(views, "", IGNORE);
+        let checked = site.command("check", 0).await;
+        assert!(
+            checked.contains("its changes since the last commit"),
+            "{checked}"
+        );
+        assert_eq!(site.keys_of_run().await, expected);
+        assert_eq!(site.keys_of_run().await, [0; 0]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
+async fn a_replacement_without_the_history_stops_until_its_snapshot_is_sent_or_skipped() {
+    for (source, sink, expected) in [
+        ("", "snapshot = 'send'", &[1, 2, 4, 5, 6][..]),
+        (", on_history_loss = 'skip-to-now'", IGNORE, &[]),
+    ] {
+        let mut site = Site::new().await;
+        site.configure_views(&[BLUE], "", IGNORE);
+        assert_eq!(site.keys_of_run().await, [0; 0]);
+        site.configure_views(&[GREEN], "", IGNORE);
+        for command in ["check", "run --once"] {
+            let output = site.command(command, 1).await;
+            assert!(
+                output.contains("takes the place of a removed view"),
+                "{output}"
+            );
+        }
+        site.configure_views(&[GREEN], source, sink);
+        assert_eq!(site.keys_of_run().await, expected);
+        site.configure_views(&[GREEN], "", IGNORE);
+        site.sql(&["INSERT INTO data.green VALUES (8, 'h')"]).await;
+        assert_eq!(site.keys_of_run().await, [8]);
+    }
+}
