@@ -127,7 +127,7 @@ pub(crate) fn statuses(config: &Config, response: &Response, events: usize) -> R
 /// A code that does not have three digits, such as 20000, only has the class of its first digit.
 fn as_status(value: &Value) -> Option<u16> {
     let code = match value {
-        Value::String(text, _) => text.trim().parse().ok()?,
+        Value::String(text) => text.trim().parse().ok()?,
         Value::Bool(flag) => f64::from(*flag),
         _ => value.as_f64()?,
     };
