@@ -58,6 +58,9 @@ impl<H: Http + Clock + Log> Sink for Webhook<H> {
             .as_ref()
             .map(|overrides| Endpoint::new("sink.delete", config, overrides, is_typed))
             .transpose()?;
+        for endpoint in [&endpoint].into_iter().chain(&delete_endpoint) {
+            endpoint.check_comparisons(&context.views, &host)?;
+        }
         let when = (config.when.as_ref())
             .map(|source| When::new(source, &context.views, config.event_format, &host))
             .transpose()?;
@@ -75,9 +78,6 @@ impl<H: Http + Clock + Log> Sink for Webhook<H> {
                 (when.iter()).try_for_each(|when| when.check_deletions(view, &host))?;
             }
             deletes.check_templates(view, Op::Delete, key_only, &host)?;
-        }
-        for endpoint in [&endpoint].into_iter().chain(&delete_endpoint) {
-            endpoint.check_comparisons(&context.views, &host)?;
         }
         let requested = responses::requested_rejections(config).join(" ");
         if !requested.is_empty() {

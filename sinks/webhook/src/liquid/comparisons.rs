@@ -263,10 +263,8 @@ fn can_match(example: &Value, operator: Operator, other: &Side) -> bool {
     let text = other.literal_text();
     let is_now = matches!(text, Some("now" | "today"));
     if let Some(kind) = example.time_kind().or(other.value.time_kind()) {
-        let is_such_a_time = |value: &Value| {
-            let is_text = matches!(value, String(_, Meaning::Text) | Placeholder | Null);
-            is_text || value.time_kind() == Some(kind)
-        };
+        let is_such_a_time =
+            |value: &Value| matches!(value, Placeholder | Null) || value.time_kind() == Some(kind);
         return match text {
             Some(text) => kind.micros(text).is_some() || (is_now && kind == Meaning::Instant),
             None if matches!(other.value, Nil | Blank) => !is_order,

@@ -30,9 +30,11 @@ pub(crate) type Result<T> = std::result::Result<T, String>;
 /// Bounds recursion, so that no template overflows the stack.
 const MAX_DEPTH: usize = 100;
 
+const TOO_DEEP: &str = "more than 100 levels of nesting";
+
 fn deeper(depth: usize) -> Result<usize> {
     if depth >= MAX_DEPTH {
-        return Err(format!("more than {MAX_DEPTH} levels of nesting"));
+        return Err(TOO_DEEP.into());
     }
     Ok(depth + 1)
 }

@@ -354,9 +354,10 @@ impl<'a> Context<'a> {
         }
         let left = self.beside(&right, stack.pop().unwrap_or_default());
         let right = self.beside(&left, right);
+        let is_absent = |value: &Value| value.is_nil() || matches!(value, Value::Placeholder);
         let order = |is_wanted: fn(Ordering) -> bool| match left.compare(&right) {
             Some(ordering) => Ok(is_wanted(ordering)),
-            None if left.is_nil() || right.is_nil() => Ok(false),
+            None if is_absent(&left) || is_absent(&right) => Ok(false),
             None if left.time_kind().or(right.time_kind()).is_some() => {
                 Err("a time is compared with a value that is not such a time".to_owned())
             }

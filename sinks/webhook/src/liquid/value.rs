@@ -172,10 +172,19 @@ impl Value {
         }
     }
 
-    /// The operand of arithmetic: 0 for anything that is not a number.
+    /// The operand of arithmetic. A string such as `12 kg` counts as its leading integer, and anything else
+    /// that is not a number as 0.
     pub fn operand(&self) -> f64 {
-        let number = self.number();
-        if number.is_nan() { 0.0 } else { number + 0.0 }
+        match (self.number(), self) {
+            (number, _) if !number.is_nan() => number + 0.0,
+            (_, Self::String(text, _)) => {
+                let text = text.trim_start_matches(is_space);
+                let digits = text.strip_prefix(['+', '-']).unwrap_or(text);
+                let rest = digits.trim_start_matches(|c: char| c.is_ascii_digit());
+                text[..text.len() - rest.len()].parse().unwrap_or(0.0)
+            }
+            _ => 0.0,
+        }
     }
 
     /// The items that array filters work on.

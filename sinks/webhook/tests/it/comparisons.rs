@@ -123,6 +123,7 @@ fn types_that_cannot_match_are_refused_with_the_right_form() {
         ("row.total > 'a lot'", "write a number"),
         ("row.id == row.tenant", "the same type"),
         ("row.due > row.age", "the same type"),
+        ("row.due > row.tenant", "the same type"),
         ("row.due > 5", "`row.due < 'now'`"),
         ("row.due > 'yesterday'", "'2026-01-31'"),
         ("row.day == '2026-02-30'", "'2026-01-31'"),
@@ -186,7 +187,7 @@ fn only_a_template_may_name_a_column_that_is_yet_to_come() {
 fn a_dead_letter_names_its_cause_without_a_value_of_the_row() {
     let values = json!({
         "tenant": "canary", "due": "2026-01-31T12:00:00Z", "ids": vec![1; 1500],
-        "details": { "list": [{ "a": 1 }] },
+        "details": { "at": "canary", "list": [{ "a": 1 }] },
     });
     for (body, cause) in [
         (
@@ -197,7 +198,7 @@ fn a_dead_letter_names_its_cause_without_a_value_of_the_row() {
             "{{ row.details[row.tenant] }}",
             "undefined variable: row.details.[…]",
         ),
-        ("{{ row.due > row.tenant }}", "not such a time"),
+        ("{{ row.due > row.details.at }}", "not such a time"),
         (
             "{% if row.tenant == '1' %}1{% else %}{{ row.due | date: '%H', row.tenant }}{% endif %}",
             "time zone",

@@ -125,3 +125,26 @@ fn date_shifts_the_time_into_a_named_zone() {
     let error = refusal(json!({ "body": "{{ row.due | date: '%H', 'New York' }}" }));
     assert!(error.contains("such as Europe/Paris"), "{error}");
 }
+
+/// The outputs are those of LiquidJS 10.31.
+#[test]
+fn filters_take_the_arguments_that_liquidjs_takes() {
+    let values = json!({
+        "tenant": "12 kg", "due": "2026-07-01T15:04:05Z",
+        "details": [{ "a": 1, "b": 1 }, { "a": null, "b": 2 }, { "a": 1, "b": 3 }],
+    });
+    for (output, expected) in [
+        ("row.details | compact: 'a' | map: 'b'", "[1,3]"),
+        ("row.details | uniq: 'a' | map: 'b'", "[1,2]"),
+        ("row.tenant | plus: 1", "13"),
+        ("row.budget | plus: 1", "1"),
+        ("row.due | date: '%c'", r#""7/1/2026, 3:04:05 PM""#),
+    ] {
+        let body = format!("{{{{ {output} }}}}");
+        assert_eq!(
+            request(json!({ "body": body }), &values)["body"],
+            expected,
+            "{output}"
+        );
+    }
+}

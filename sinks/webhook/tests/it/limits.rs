@@ -19,13 +19,13 @@ fn a_template_cannot_exhaust_memory_time_or_the_stack() {
         )
     };
     for (template, reason) in [
-        (repeat("a | append: a"), "memory"),
-        (repeat("a | replace: 'a', a"), "memory"),
+        (repeat("a | append: a"), "64 MiB"),
+        (repeat("a | replace: 'a', a"), "64 MiB"),
         (repeat("nil | push: a"), "nesting"),
-        ("{{ 1 | date: '%999999999d' }}".into(), "memory"),
+        ("{{ 1 | date: '%999999999d' }}".into(), "64 MiB"),
         (
             "{% for i in (1..1999000) %}{% endfor %}".into(),
-            "render limit",
+            "two million steps",
         ),
         ("{% if 1 %}".repeat(10_000), "nesting"),
         (format!("{{{{ {} }}}}", "a[".repeat(10_000)), "nesting"),
@@ -73,7 +73,8 @@ fn digests_match_the_vectors_of_their_standards() {
 
 #[test]
 fn oversized_headers_make_a_dead_letter() {
-    let config = json!({ "url": "https://h", "headers": { "x": "{{ row.x }}" } });
+    let config =
+        json!({ "url": "https://h", "headers": { "x": "{{ row.x }}" }, "deletes": "ignore" });
     let inputs = [30_000, 40_000].map(|length| json!("x".repeat(length)).to_string());
     assert_eq!(
         outputs(&config, &json!([0]), &inputs, "method").unwrap(),

@@ -1,7 +1,7 @@
 //! A view with columns of many types, for tests of conditions and templates.
 
 use mz_sink_guest::testing::{JsonBatch, set_value_types};
-use mz_sink_guest::{Result, Sink, View};
+use mz_sink_guest::{Batch, Chunk, Info, PullError, Result, Sink, View};
 use serde_json::{Value, json};
 
 use crate::host::{Host, column};
@@ -24,6 +24,32 @@ const COLUMNS: [(&str, &str); 12] = [
     ("ids other", "integer[]"),
     ("details json", "jsonb"),
 ];
+
+/// A batch that keeps the messages of its dead letters.
+struct Rejecting(JsonBatch, Vec<String>);
+
+impl Batch for Rejecting {
+    fn info(&self) -> Info {
+        self.0.info()
+    }
+
+    fn next(&mut self, max_bytes: u32) -> Result<Option<Chunk>, PullError> {
+        self.0.next(max_bytes)
+    }
+
+    fn next_json(&mut self, max_bytes: u32) -> Result<Option<String>, PullError> {
+        self.0.next_json(max_bytes)
+    }
+
+    fn rewind(&mut self) {
+        self.0.rewind();
+    }
+
+    fn reject(&mut self, _: u64, _: &str, message: &str) -> Result<(), PullError> {
+        self.1.push(message.into());
+        Ok(())
+    }
+}
 
 /// The requests of a write, and its dead letters as text.
 pub struct Written {
@@ -51,16 +77,17 @@ pub fn write(mut config: Value, op: &str, values: &Value) -> Result<Written> {
         .iter()
         .map(|name| format!(r#","{name}":{}"#, values[name]));
     let members: String = members.collect();
-    let mut batch = JsonBatch::new([format!(
+    let rows = JsonBatch::new([format!(
         r#"[{{"i":0,"view":0,"ts":{EVENT_MS},"ord":0,"op":"{op}","n":1,"row":{{"id":7{members}}}}}]"#
     )]);
+    let mut batch = Rejecting(rows, Vec::new());
     let host = Host::default();
     let mut sink = host.open(&config, &json!([["orders", [0], columns]]))?;
     sink.write(&mut batch, None, "")?;
     let transcript = host.transcript.take().into_iter();
     Ok(Written {
         requests: transcript.filter(Value::is_object).collect(),
-        rejected: json!(batch.rejected).to_string(),
+        rejected: json!(batch.1).to_string(),
     })
 }
 

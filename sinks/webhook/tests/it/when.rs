@@ -23,7 +23,8 @@ fn only_the_changes_for_which_it_is_true_are_sent() {
         ("changed contains 'x' and after.x == 'new'", &[1]),
         ("op == 'delete' or row.id >= 4", &[2, 4, 5]),
         ("not before", &[3, 4, 5]),
-        ("row.x", &[1, 2, 3, 4]),
+        ("after.x", &[1, 3, 4]),
+        ("row.x", &[1, 2, 3, 4, 5]),
         ("view contains 'my' and resync", &[]),
     ] {
         assert_eq!(sent(when, "before-after").unwrap(), expected, "{when}");

@@ -7,7 +7,7 @@ use super::Filter::{self, Array, General};
 use super::{Arguments, Context, math};
 use crate::liquid::expression::Cursor;
 use crate::liquid::render::{TOO_LARGE, TOO_LONG};
-use crate::liquid::{Object, Result, Value};
+use crate::liquid::{Object, Result, TOO_DEEP, Value};
 
 pub(super) fn find(name: &str) -> Option<Filter> {
     Some(match name {
@@ -48,18 +48,18 @@ pub(super) fn find(name: &str) -> Option<Filter> {
         }),
         "map" => Array(|items, args| items.iter().map(|item| select(item, args)).collect()),
         "sum" => Array(|items, args| math::sum(items.iter().map(|item| select(item, args)))),
-        "compact" => Array(|items, _| {
+        "compact" => Array(|items, args| {
             items
                 .iter()
-                .filter(|item| !item.is_nil())
+                .filter(|item| !select(item, args).is_nil())
                 .cloned()
                 .collect()
         }),
-        "uniq" => Array(|items, _| {
+        "uniq" => Array(|items, args| {
             let mut seen = BTreeSet::new();
             items
                 .iter()
-                .filter(|item| seen.insert(item.identity()))
+                .filter(|item| seen.insert(select(item, args).identity()))
                 .cloned()
                 .collect()
         }),
@@ -242,7 +242,7 @@ impl Query {
             let locals = Object::new([(&*variable, item.clone())]);
             let value = context.with(locals, |context| context.pipeline(&pipeline, false));
             let value = value.map_err(|reason| match &*reason {
-                TOO_LARGE | TOO_LONG => reason,
+                TOO_DEEP | TOO_LARGE | TOO_LONG => reason,
                 _ => "an item lacks the property that a filter reads, or has the wrong type".into(),
             })?;
             if self.has_expression || self.kind == QueryKind::GroupBy {

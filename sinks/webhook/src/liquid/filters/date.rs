@@ -189,13 +189,14 @@ impl Zoned<'_> {
                 let minutes = self.minutes_west.unsigned_abs();
                 format!("{sign}{:02}{colon}{:02}", minutes / 60, minutes % 60)
             }
-            'c' => combined("%a %b %e %T %Y")?,
+            'c' => combined("%x, %X")?,
             'D' => combined("%m/%d/%y")?,
-            'x' => combined("%m/%d/%Y")?,
+            'x' => combined("%-m/%-d/%Y")?,
+            'X' => combined("%-I:%M:%S %p")?,
             'F' => combined("%Y-%m-%d")?,
             'r' => combined("%I:%M:%S %p")?,
             'R' => combined("%H:%M")?,
-            'T' | 'X' => combined("%H:%M:%S")?,
+            'T' => combined("%H:%M:%S")?,
             't' => "\t".into(),
             'n' => "\n".into(),
             '%' => "%".into(),
