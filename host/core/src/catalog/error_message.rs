@@ -311,12 +311,10 @@ impl CatalogError {
                  the last commit, so omitting its snapshot would lose the changes since then"
             ))
             .advise_with(
-                "for one run, set {} to send all of its rows, or {} to omit them. To lose and repeat \
-                 nothing, run the sink with both views before you remove the old one",
-                [
-                    assign("sink.snapshot", "\"send\""),
-                    assign("source.on_history_loss", "\"skip-to-now\""),
-                ],
+                "to lose nothing, run the sink once with both views, and then remove the old one. \
+                 Otherwise set {} for one run to send all of its rows, or run the sink once with \
+                 neither view to omit them",
+                [assign("sink.snapshot", "\"send\"")],
             ),
             Self::NoStorage(name) => {
                 Message::new(format!("the catalog lists no storage for {name} yet")).advise(SOON)

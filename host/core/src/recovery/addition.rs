@@ -10,7 +10,6 @@ use super::forecast::{Forecast, is_behind};
 use crate::catalog::{CatalogError, Change, Reconciled};
 use crate::checkpoint::{Checkpoint, ViewIdentity};
 use crate::release::resume_as_of;
-use crate::session::config::OnHistoryLoss;
 use crate::types::Frontier;
 
 /// The history that Materialize keeps without `RETAIN HISTORY`. It expires before it can be read.
@@ -24,16 +23,6 @@ impl Forecast<'_> {
         found.resumable_for() > DEFAULT_RETENTION
             && frontiers.is_some_and(|frontiers| frontiers.read <= resume_as_of(from))
             && !is_behind(found, from)
-    }
-
-    /// Fails unless the operator accepts that the view at index `view`, which takes the place of a
-    /// removed view, starts at the present.
-    pub(crate) fn check_late_replacement(&self, view: usize) -> Result<(), CatalogError> {
-        if self.spec.on_history_loss == Some(OnHistoryLoss::SkipToNow) {
-            return Ok(());
-        }
-        let object = self.objects[view].object.name();
-        Err(CatalogError::ReplacementLacksHistory(object))
     }
 
     /// Turns the [`Change::Added`] of the view at index `view` into [`Change::AddedWithoutSnapshot`] if
@@ -59,7 +48,8 @@ impl Forecast<'_> {
         }
         let has_history = self.retains(view, from);
         if !has_history && replaces_view(stored, current) {
-            self.check_late_replacement(view)?;
+            let object = self.objects[view].object.name();
+            return Err(CatalogError::ReplacementLacksHistory(object));
         }
         now.changes = vec![Change::AddedWithoutSnapshot { has_history }];
         Ok(())

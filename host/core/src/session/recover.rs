@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use super::command::Notice;
 use super::reader::first_resync_time;
 use super::{Session, SessionError};
+use crate::catalog::CatalogError;
 use crate::ledger::GapCause;
 use crate::recovery::{Cause, LedgerState, Recovery};
 use crate::release::resume_as_of;
@@ -87,7 +88,8 @@ impl Session {
         if let Some(view) = late.first()
             && self.writer.replaces_view()
         {
-            self.reader.forecast().check_late_replacement(*view)?;
+            let object = self.reader.objects()[*view].object.name();
+            return Err(CatalogError::ReplacementLacksHistory(object).into());
         }
         let views = self.writer.views();
         if retained.is_empty() {

@@ -4,6 +4,7 @@ use super::Site;
 
 const BLUE: &str = "{ object = 'data.blue', key = 'k' }";
 const GREEN: &str = "{ object = 'data.green', key = 'k' }";
+const ORDERS: &str = "{ object = 'public.orders', key = 'k' }";
 const RETAINED: &str = "{ object = 'public.orders_v2', key = 'k' }";
 const IGNORE: &str = "snapshot = 'ignore'";
 
@@ -65,17 +66,15 @@ async fn a_kill_before_the_other_views_changes_are_delivered_loses_no_change_of_
 #[ignore = "long-running"]
 async fn a_view_without_the_history_resumes_from_its_omitted_snapshot_after_a_kill() {
     const STOP: &str = ", on_history_loss = 'stop'";
-    const OLD: &str = "{ object = 'public.orders', key = 'k' }";
-    let mut site = Site::new().await;
+    let mut site = Site::with_stock_flags(false).await;
     site.recreate("WITH (RETAIN HISTORY FOR '1h') AS SELECT k, v FROM data.blue")
         .await;
-    site.configure_views(&[OLD], STOP, IGNORE);
+    site.configure_views(&[ORDERS], STOP, IGNORE);
     assert_eq!(site.keys_of_run().await, [0; 0]);
     site.sql(&["INSERT INTO data.blue VALUES (7, 'bad')"]).await;
     site.retain("data.green").await;
-    let view = "materialize.public.orders_v2";
-    site.world.lose_history(view).await.unwrap();
-    site.configure_views(&[OLD, RETAINED], STOP, IGNORE);
+    site.configure_views(&[ORDERS, RETAINED], STOP, IGNORE);
+    assert!(site.command("check", 0).await.contains("from now on"));
 
     let refused = site.refuse_bad(503);
     let mut host = site.start("run");
@@ -93,12 +92,12 @@ async fn a_view_without_the_history_resumes_from_its_omitted_snapshot_after_a_ki
 #[ignore = "long-running"]
 async fn a_view_that_has_the_history_starts_at_the_last_commit() {
     for (views, expected) in [
-        (&[RETAINED][..], &[2, 7][..]),
-        (&[BLUE, RETAINED], &[2, 2, 7, 7]),
+        (&[GREEN, RETAINED][..], &[2, 7][..]),
+        (&[GREEN, BLUE, RETAINED], &[2, 2, 7, 7]),
     ] {
-        let mut site = Site::new().await;
+        let mut site = Site::with_stock_flags(false).await;
         site.retain("data.blue").await;
-        site.configure_views(&[BLUE], "", IGNORE);
+        site.configure_views(&[GREEN, BLUE], "", IGNORE);
         assert_eq!(site.keys_of_run().await, [0; 0]);
         site.sql(&[
             "INSERT INTO data.blue VALUES (7, 'g')",
@@ -120,15 +119,21 @@ async fn a_view_that_has_the_history_starts_at_the_last_commit() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long-running"]
-async fn a_replacement_without_the_history_stops_until_its_snapshot_is_sent_or_skipped() {
-    for (source, sink, expected) in [
-        ("", "snapshot = 'send'", &[1, 2, 4, 5, 6][..]),
-        (", on_history_loss = 'skip-to-now'", IGNORE, &[]),
+async fn a_replacement_without_the_history_stops_until_its_snapshot_is_sent_or_it_is_added_separately()
+ {
+    for (views, sink, expected) in [
+        (
+            &[ORDERS, GREEN][..],
+            "snapshot = 'send'",
+            &[1, 2, 4, 5, 6][..],
+        ),
+        (&[ORDERS], IGNORE, &[]),
+        (&[ORDERS, BLUE, GREEN], IGNORE, &[]),
     ] {
         let mut site = Site::new().await;
-        site.configure_views(&[BLUE], "", IGNORE);
+        site.configure_views(&[ORDERS, BLUE], "", IGNORE);
         assert_eq!(site.keys_of_run().await, [0; 0]);
-        site.configure_views(&[GREEN], "", IGNORE);
+        site.configure_views(&[ORDERS, GREEN], "", IGNORE);
         for command in ["check", "run --once"] {
             let output = site.command(command, 1).await;
             assert!(
@@ -136,9 +141,10 @@ async fn a_replacement_without_the_history_stops_until_its_snapshot_is_sent_or_s
                 "{output}"
             );
         }
-        site.configure_views(&[GREEN], source, sink);
+        site.configure_views(views, "", sink);
         assert_eq!(site.keys_of_run().await, expected);
-        site.configure_views(&[GREEN], "", IGNORE);
+        site.configure_views(&[ORDERS, GREEN], "", IGNORE);
+        assert_eq!(site.keys_of_run().await, [0; 0]);
         site.sql(&["INSERT INTO data.green VALUES (8, 'h')"]).await;
         assert_eq!(site.keys_of_run().await, [8]);
     }
