@@ -196,6 +196,11 @@ impl Annotations {
         self.removed = names.filter(is_gone).take(100).collect();
     }
 
+    /// Returns the frontier from which the view `name` resumes, if the sink resumes from `committed`.
+    pub fn start_of(&self, name: &str, committed: Frontier) -> Frontier {
+        (self.starts.get(name)).map_or(committed, |start| committed.max(*start))
+    }
+
     pub(crate) fn accept(&mut self, view: &ViewIdentity) {
         self.accepted.insert(view.name.clone(), fingerprint(view));
     }

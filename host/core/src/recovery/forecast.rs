@@ -206,8 +206,8 @@ impl<'a> Forecast<'a> {
         if self.decide(cause, from) == Recovery::Resume {
             found.object.check_resumable(from, &stored.views)?;
             let read = found.object.frontiers.map_or(0, |frontiers| frontiers.read);
-            let start = stored.annotations().starts.get(&view.name).copied();
-            if resume_as_of(start.unwrap_or(from).max(from)) < read && from != CLOSED {
+            let start = stored.annotations().start_of(&view.name, from);
+            if resume_as_of(start) < read && from != CLOSED {
                 cause = Cause::HistoryLost;
             }
         }

@@ -78,7 +78,7 @@ pub async fn run(
     report.extend(verify::check(deployment, total))?;
     let of_target = ["target", "checkpoint"];
     let unresolved = "the views could not be resolved";
-    let mut resumes = None;
+    let mut resumes = Vec::new();
     if options.skip_target {
         report.skipped(&of_target, "disabled by a command-line option")?;
     } else if views.is_empty() {
@@ -89,7 +89,7 @@ pub async fn run(
     if views.is_empty() {
         return report.skipped(&["subscribe"], unresolved);
     }
-    source::probe_subscriptions(&mut source, forecast, &views, resumes, report).await
+    source::probe_subscriptions(&mut source, forecast, &views, &resumes, report).await
 }
 
 /// Predicts how a start from the checkpoint `stored` would recover each view, and returns the most

@@ -8,12 +8,12 @@ use mz_sink_core::types::{CLOSED, Frontier, View};
 use mz_sink_message::{Finding, Level, Message, command, setting};
 
 /// Checks whether a run can continue from the `stored` checkpoint. Returns the findings, and
-/// the frontier from which the run would resume.
+/// the frontier from which each view would resume, or none if any view would not.
 pub fn check_checkpoint(
     forecast: &Forecast<'_>,
     stored: Option<&str>,
     views: &[View],
-) -> (Vec<Finding>, Option<Frontier>) {
+) -> (Vec<Finding>, Vec<Frontier>) {
     let config = forecast.config;
     let over = forecast.objects.iter().filter_map(|found| {
         let error = found.object.check_not_over(config.up_to?).err()?;
@@ -30,11 +30,11 @@ pub fn check_checkpoint(
     let Some(stored) = stored else {
         let mut findings = vec![ok(&format!("none yet: a run {beginning}"))];
         findings.extend(over);
-        return (findings, None);
+        return (findings, Vec::new());
     };
     let found = match Checkpoint::parse(stored, &config.sink_id) {
         Ok(found) => found,
-        Err(error) => return (vec![bad(Level::Error, error.message())], None),
+        Err(error) => return (vec![bad(Level::Error, error.message())], Vec::new()),
     };
     let mut findings = Vec::new();
     if found.component != config.component_digest {
@@ -56,7 +56,7 @@ pub fn check_checkpoint(
         })),
         Err(error) => {
             findings.push(bad(Level::Error, error.message()));
-            return (findings, None);
+            return (findings, Vec::new());
         }
     }
     let mut resumes = found.frontier;
@@ -99,7 +99,9 @@ pub fn check_checkpoint(
             ok(&text)
         }
     });
-    (findings, resumes.filter(|frontier| *frontier != CLOSED))
+    let resumes = resumes.filter(|frontier| *frontier != CLOSED);
+    let start_of = |view: &View| Some(found.annotations().start_of(&view.name, resumes?));
+    (findings, views.iter().filter_map(start_of).collect())
 }
 
 fn explain(

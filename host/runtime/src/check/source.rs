@@ -182,10 +182,11 @@ pub(super) async fn probe_subscriptions(
     source: &mut Materialize,
     forecast: Forecast<'_>,
     views: &[View],
-    resumes: Option<Frontier>,
+    starts: &[Frontier],
     report: &mut Report,
 ) -> Result<(), Failure> {
-    for (found, view) in forecast.objects.iter().zip(views) {
+    for (index, (found, view)) in forecast.objects.iter().zip(views).enumerate() {
+        let resumes = starts.get(index).copied();
         let object = &found.object;
         let session = forecast.config;
         let key: &[String] = match session.envelope {

@@ -25,7 +25,7 @@ pub(super) async fn check(
     forecast: &mut Forecast<'_>,
     views: &mut Vec<View>,
     report: &mut Report,
-) -> Result<Option<Frontier>, Failure> {
+) -> Result<Vec<Frontier>, Failure> {
     let mut sink = match deployment.sink() {
         Ok(sink) => sink,
         Err(failure) => return not_open(report, failure.message().clone()),
@@ -88,7 +88,7 @@ pub(super) async fn check(
         let is_ledger = matches!(error, SessionError::ForeignState(_));
         let subject = if is_ledger { "ledger" } else { "checkpoint" };
         report.add(failed(subject, "", &error))?;
-        return Ok(None);
+        return Ok(Vec::new());
     }
     report.warn("target", "", deployment.state()?.warnings())?;
     let sends_events = deployment.inspection.guarantee == Guarantee::AtLeastOnce;
@@ -106,7 +106,7 @@ pub(super) async fn check(
         && let Some(error) = SinkLedger::locate(deployment)?.refuses_events(stored).await
     {
         report.add(failed("checkpoint", "", &error))?;
-        return Ok(None);
+        return Ok(Vec::new());
     }
     let found = stored.and_then(|stored| Checkpoint::parse(stored, &forecast.config.sink_id).ok());
     if let Some(found) = &found
@@ -115,7 +115,7 @@ pub(super) async fn check(
             .and_then(|()| admit(found, &forecast.spec.schema))
     {
         report.add(failed("checkpoint", "", &error.into()))?;
-        return Ok(None);
+        return Ok(Vec::new());
     }
     if let Some(stored) = stored
         && (forecast.spec.keeps_ledger() || has_shared_table)
@@ -138,8 +138,8 @@ pub(super) async fn check(
 }
 
 /// Reports that `error` has kept the sink from being opened, so there is no frontier to resume from.
-fn not_open(report: &mut Report, error: impl Into<Message>) -> Result<Option<Frontier>, Failure> {
+fn not_open(report: &mut Report, error: impl Into<Message>) -> Result<Vec<Frontier>, Failure> {
     report.add(Finding::new("target", "", Level::Error, error))?;
     report.skipped(&["checkpoint"], "the sink is not open")?;
-    Ok(None)
+    Ok(Vec::new())
 }

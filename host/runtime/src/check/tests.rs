@@ -77,7 +77,7 @@ fn worst_for(
     let forecast = Forecast::new(&spec, config, &objects);
     let (findings, resumes) = check_checkpoint(&forecast, stored, &[view_of(&object())]);
     let worst = findings.into_iter().max_by_key(|finding| finding.level);
-    (worst.unwrap(), resumes)
+    (worst.unwrap(), resumes.first().copied())
 }
 
 #[test]
