@@ -5,7 +5,7 @@ use mz_sink_http::{HttpClient, SinkQueue};
 use mz_sink_sandbox::{Capabilities, CapabilityRegistry, Registration, SetupError};
 use tokio::task::JoinSet;
 
-use crate::escape::one_line;
+use crate::escape::inline;
 use crate::failure::Failure;
 use crate::traces;
 
@@ -42,7 +42,7 @@ pub(crate) fn log_warnings(config: &Config) -> JoinSet<()> {
     let config = config.clone();
     task.spawn(async move {
         for warning in mz_sink_redis::eviction_warnings(&config).await {
-            tracing::warn!(sink_id = %config.sink_id, message = warning.map_text(one_line).logged());
+            tracing::warn!(sink_id = %config.sink_id, message = warning.map_text(inline).logged());
         }
     });
     task

@@ -11,9 +11,14 @@ fn is_unsafe(c: char) -> bool {
 /// Escapes untrusted text for use within one line. A line break and the indentation after it become
 /// one space, and control characters are shown in the form `\u{1b}`.
 pub fn one_line(text: &str) -> String {
+    inline(text.trim_end())
+}
+
+/// Like [`one_line`], for a part of a line, whose final space separates it from the next part.
+pub fn inline(text: &str) -> String {
     let mut line = String::with_capacity(text.len());
     let mut after_break = false;
-    for c in text.trim_end().chars() {
+    for c in text.chars() {
         match c {
             '\n' | '\r' | '\t' | '\u{2028}' | '\u{2029}' => {
                 if !line.ends_with(' ') {
@@ -64,6 +69,7 @@ mod tests {
         ] {
             assert_eq!(one_line(text), line);
         }
+        assert_eq!(inline("before a\nsetting: "), "before a setting: ");
     }
 
     #[test]

@@ -12,7 +12,7 @@ use mz_sink_driver::Progress;
 use mz_sink_message::{Message, command};
 
 use crate::check::object::unproved_key;
-use crate::escape::one_line;
+use crate::escape::{inline, one_line};
 use crate::state::State;
 
 /// The maximum number of retry warnings logged per [`RETRY_LOG_WINDOW`]. Without a limit, a tenant
@@ -36,7 +36,7 @@ pub fn logger(
             tracing::debug!(%sink_id, %object, key = key.join(", "), "using the key that Materialize has proved");
         }
         Notice::KeyNotProved { object, key } => {
-            tracing::warn!(%sink_id, %object, message = unproved_key(key).map_text(one_line).logged());
+            tracing::warn!(%sink_id, %object, message = unproved_key(key).map_text(inline).logged());
         }
         Notice::OtherKeyProved {
             object,
@@ -55,7 +55,7 @@ pub fn logger(
             tracing::warn!(message = message.logged(), %sink_id, %object);
         }
         Notice::TextValues { object, warning } => {
-            let message = warning.clone().map_text(one_line);
+            let message = warning.clone().map_text(inline);
             tracing::warn!(message = message.logged(), %sink_id, %object);
         }
         Notice::KeyWatched { object, key } => {

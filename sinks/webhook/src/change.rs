@@ -224,14 +224,14 @@ impl<'a> Change<'a> {
     }
 }
 
-/// Applies `needed` to a deletion of `view` that stands for all that have only their key.
-pub(crate) fn column_needed_by_deletions(
+/// Applies `inspect` to a deletion of `view` that stands for all that have only their key.
+pub(crate) fn with_example_deletion<T>(
     view: &View,
     clock: &dyn Clock,
-    needed: impl FnOnce(&Deletion) -> Option<String>,
-) -> Option<String> {
+    inspect: impl FnOnce(&Deletion) -> T,
+) -> T {
     let change = Change::example(view, Op::Delete, false);
-    needed(&Deletion {
+    inspect(&Deletion {
         variables: &change.variables(&example_row(view, true)),
         missing: other_columns(view),
         is_example: true,

@@ -8,7 +8,7 @@ use mz_sink_guest::event_format::EventFormat;
 use mz_sink_guest::{Clock, Failure, Op, Request, Result, View};
 use serde::de::IgnoredAny;
 
-use crate::change::{Change, UNREADABLE_ROW, column_needed_by_deletions, key_names};
+use crate::change::{Change, UNREADABLE_ROW, key_names, with_example_deletion};
 use crate::config::{Config, DeleteOverrides, Format, Method, RequestPer, wrong_setting};
 use crate::example::{example_row, row_of_types};
 use crate::liquid::{Deletion, Object, Value, is_json};
@@ -208,7 +208,7 @@ impl Endpoint {
     fn needed_column(&self, view: &View, clock: &dyn Clock) -> Option<(&Template, String)> {
         self.head_templates().find_map(|template| {
             let needed = |deletion: &Deletion| template.needed_column(deletion).map(String::from);
-            Some((template, column_needed_by_deletions(view, clock, needed)?))
+            Some((template, with_example_deletion(view, clock, needed)?))
         })
     }
 

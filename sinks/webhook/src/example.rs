@@ -26,25 +26,28 @@ pub(crate) fn example_row(view: &View, key_only: bool) -> Rc<Object> {
 fn example_value(view: &View, column: &Column) -> Value {
     match view.value_type(column) {
         Some(Type::Bytes) => "AA==".into(),
-        Some(Type::Timestamp) => time("2026-01-31T12:00:00", Meaning::Instant),
-        Some(Type::TimestampTz) => time("2026-01-31T12:00:00Z", Meaning::Instant),
+        Some(Type::Timestamp) => string("2026-01-31T12:00:00", Meaning::Instant),
+        Some(Type::TimestampTz) => string("2026-01-31T12:00:00Z", Meaning::Instant),
         Some(ty) if ty.is_container() || ty == Type::Json => Value::Placeholder,
         _ => text_example(column),
     }
 }
 
 pub(crate) fn text_example(column: &Column) -> Value {
-    match column.ty {
+    match &column.ty {
         ColumnType::Boolean => Value::Bool(true),
         ColumnType::Numeric(_) => Value::Quoted("1.5".into()),
+        ColumnType::Other(name) if name.ends_with("[]") || name == "list" => {
+            string("{}", Meaning::ListAsText)
+        }
         ColumnType::Json | ColumnType::Other(_) => "{}".into(),
         ColumnType::Bytes => "\\x00".into(),
-        ColumnType::Uuid => "00000000-0000-4000-8000-000000000000".into(),
-        ColumnType::Date => time("2026-01-31", Meaning::Instant),
-        ColumnType::Time => time("12:00:00", Meaning::TimeOfDay),
-        ColumnType::Timestamp => time("2026-01-31 12:00:00", Meaning::Instant),
-        ColumnType::TimestampTz => time("2026-01-31 12:00:00+00", Meaning::Instant),
-        ColumnType::Interval => time("01:00:00", Meaning::Interval),
+        ColumnType::Uuid => string("00000000-0000-4000-8000-000000000000", Meaning::Uuid),
+        ColumnType::Date => string("2026-01-31", Meaning::Instant),
+        ColumnType::Time => string("12:00:00", Meaning::TimeOfDay),
+        ColumnType::Timestamp => string("2026-01-31 12:00:00", Meaning::Instant),
+        ColumnType::TimestampTz => string("2026-01-31 12:00:00+00", Meaning::Instant),
+        ColumnType::Interval => string("01:00:00", Meaning::Interval),
         // `1` is valid as a string, as a number and as JSON.
         ColumnType::Text => "1".into(),
         _ => Value::Number(1.0),
@@ -74,6 +77,6 @@ fn item_example(ty: &Type) -> Value {
     }
 }
 
-fn time(text: &str, meaning: Meaning) -> Value {
+fn string(text: &str, meaning: Meaning) -> Value {
     Value::String(text.into(), meaning)
 }

@@ -66,7 +66,8 @@ impl<H: Http + Clock + Log> Sink for Webhook<H> {
             .transpose()?;
         for view in &context.views {
             endpoint.check_templates(view, Op::Put, false, &host)?;
-            if config.deletes == Selection::Ignore {
+            let omits_deletions = when.iter().any(|when| when.omits_deletions(view, &host));
+            if config.deletes == Selection::Ignore || omits_deletions {
                 continue;
             }
             let deletes = delete_endpoint.as_ref().unwrap_or(&endpoint);

@@ -289,8 +289,9 @@ pub(crate) fn missing_in_deletions(
         key_names(view).join(", ")
     ))
     .advise(format!(
-        "set sink.event_format = \"before-after\" to give deletions their whole rows, add {column} to \
-         source.key, set sink.deletes = \"ignore\", or {remedy}"
+        "{remedy}, or set sink.deletes = \"ignore\". To give deletions the column, add {column} to \
+         source.key, or set sink.event_format = \"before-after\" and no request_per = \"key\"; an \
+         existing sink then needs `mz-wasm-sink resnapshot`, which sends every row"
     ))
 }
 

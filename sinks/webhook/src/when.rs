@@ -4,7 +4,7 @@ use mz_sink_guest::event_format::EventFormat;
 use mz_sink_guest::events::Kind;
 use mz_sink_guest::{Clock, Failure, Op, Result, View};
 
-use crate::change::{Change, UNREADABLE_ROW, column_needed_by_deletions, other_columns};
+use crate::change::{Change, UNREADABLE_ROW, other_columns, with_example_deletion};
 use crate::example::example_row;
 use crate::liquid::{Condition, Deletion, Object};
 use crate::template::{missing_in_deletions, refusal, unusable, with_previous_rows_advice};
@@ -60,11 +60,18 @@ impl When {
     /// Refuses a condition that needs more than the key, which is all that a deletion has.
     pub fn check_deletions(&self, view: &View, clock: &dyn Clock) -> Result {
         let needed = |deletion: &Deletion| self.0.needed_column(deletion).map(String::from);
-        let Some(column) = column_needed_by_deletions(view, clock, needed) else {
+        let Some(column) = with_example_deletion(view, clock, needed) else {
             return Ok(());
         };
         let remedy = "begin the condition with `op == 'delete' or` to send every deletion";
         Err(missing_in_deletions(SETTING, &column, view, remedy))
+    }
+
+    /// Whether the condition is false for every deletion of `view`.
+    pub fn omits_deletions(&self, view: &View, clock: &dyn Clock) -> bool {
+        with_example_deletion(view, clock, |deletion| {
+            self.0.excludes(deletion) == Ok(true)
+        })
     }
 
     /// Whether `change` is sent.

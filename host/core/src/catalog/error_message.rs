@@ -311,9 +311,9 @@ impl CatalogError {
                  the last commit, so omitting its snapshot would lose the changes since then"
             ))
             .advise_with(
-                "to lose nothing, run the sink once with both views, and then remove the old one. \
-                 Otherwise set {} for one run to send all of its rows, or run the sink once with \
-                 neither view to omit them",
+                "set {} for one run to send all of its rows, or run the sink once with neither view \
+                 to omit them. If the old view still gets every change, you can instead run the sink \
+                 once with both views, which loses nothing",
                 [assign("sink.snapshot", "\"send\"")],
             ),
             Self::NoStorage(name) => {

@@ -82,8 +82,8 @@ pub struct Annotations {
     /// and a leased sink writes its other views again.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) removed: BTreeSet<String>,
-    /// Whether a view was removed together with the addition of views whose omitted snapshots have not
-    /// been committed.
+    /// Whether a view was removed together with the addition of views whose snapshots have not been
+    /// committed. Recorded for an event sink.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) replaces_view: bool,
     /// By view name, the frontier at which a view's changes begin, while that is beyond the committed

@@ -116,7 +116,7 @@ impl Recovery {
                 Some("omits its snapshot, and sends its changes since the last commit")
             }
             Change::AddedWithoutSnapshot { has_history: false } => {
-                Some("omits its snapshot, and sends its changes from now on")
+                Some("omits its snapshot, and sends the changes that follow it")
             }
             _ => None,
         });

@@ -8,6 +8,7 @@ use mz_sink_core::dead_letter::Entry;
 use mz_sink_core::dead_letter::index::{self, Index};
 use mz_sink_core::duplicates::ResolvedViolations;
 use mz_sink_message::{Message, quoted_setting, text};
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::file::{self, LetterFileError};
 use super::{ViolationLines, new_index};
@@ -25,6 +26,8 @@ pub(super) struct Appender {
     violations: ViolationLines<1>,
     /// How many bytes at the start of the file `index` covers.
     indexed: u64,
+    /// The offset and the digest of the last indexed line, which show whether an edit has moved lines.
+    last_line: Option<(u64, u64)>,
 }
 
 /// Calls `visit` with each complete line from `offset` on, and with that line's offset. Returns the
@@ -68,6 +71,7 @@ impl Appender {
             index: new_index(),
             violations: ViolationLines::default(),
             indexed: 0,
+            last_line: None,
         })
     }
 
@@ -90,6 +94,11 @@ impl Appender {
             self.index.live_bytes_with_all(&entries)
         };
         if length > limit {
+            let remedy = if self.indexed == 0 {
+                "raise the limit"
+            } else {
+                "remove entries with `mz-wasm-sink dlq`, or raise the limit"
+            };
             return Err(io::Error::other(
                 Message::with(
                     "{} would grow to {} bytes, but {} allows {}",
@@ -100,7 +109,7 @@ impl Appender {
                         text(limit),
                     ],
                 )
-                .advise("remove entries with `mz-wasm-sink dlq`, or raise the limit"),
+                .advise(remedy),
             ));
         }
         self.write(lines)
@@ -158,19 +167,12 @@ impl Appender {
 
     /// Indexes the lines that any worker has appended, and compacts the file if that is due.
     fn catch_up(&mut self) -> io::Result<()> {
-        if self.file.metadata()?.len() < self.indexed {
-            self.index = new_index();
-            self.violations = ViolationLines::default();
-            self.indexed = 0;
+        if let Some((offset, digest)) = self.last_line
+            && xxh3_64(&read_line(&self.file, offset)?) != digest
+        {
+            self.forget_lines();
         }
-        self.indexed = read_lines(&self.file, self.indexed, |line, offset| {
-            if let Some(entry) = parse(line, offset)
-                && self.index.add(&entry)
-            {
-                self.violations.add(&entry, [offset]);
-            }
-            Ok(())
-        })?;
+        self.index_new_lines()?;
         if !self.index.needs_compaction() {
             return Ok(());
         }
@@ -187,7 +189,30 @@ impl Appender {
         Ok(())
     }
 
-    fn compact(&self) -> io::Result<()> {
+    fn forget_lines(&mut self) {
+        self.index = new_index();
+        self.violations = ViolationLines::default();
+        self.indexed = 0;
+        self.last_line = None;
+    }
+
+    fn index_new_lines(&mut self) -> io::Result<()> {
+        self.indexed = read_lines(&self.file, self.indexed, |line, offset| {
+            if let Some(entry) = parse(line, offset)
+                && self.index.add(&entry)
+            {
+                self.violations.add(&entry, [offset]);
+            }
+            self.last_line = Some((offset, xxh3_64(line)));
+            Ok(())
+        })?;
+        Ok(())
+    }
+
+    fn compact(&mut self) -> io::Result<()> {
+        // The index knows lines by their offsets, so after an unnoticed edit it would drop live ones.
+        self.forget_lines();
+        self.index_new_lines()?;
         file::replace(&self.path.canonicalize()?, &self.file, |new| {
             let copy_if_live = |line: &[u8], offset| match parse(line, offset) {
                 Some(entry) if !self.index.is_live(&entry) && offset < self.indexed => Ok(()),
@@ -195,5 +220,50 @@ impl Appender {
             };
             read_lines(&self.file, 0, copy_if_live).map(drop)
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "only tests use it")]
+
+    use std::fs;
+
+    use serde_json::json;
+
+    use super::*;
+
+    fn line(key: u32, message: &str) -> String {
+        let change =
+            json!({ "view": 0, "ts": 5, "ord": key, "op": "put", "n": 1, "row": { "k": key } });
+        let entry = json!({
+            "format": 2, "id": format!("id-{key}"), "sink_id": "s", "view": "v", "key": format!("[\"{key}\"]"),
+            "category": "invalid", "message": message, "change": change,
+        });
+        format!("{entry}\n")
+    }
+
+    #[test]
+    fn compaction_keeps_the_dead_letters_that_an_edit_has_moved() {
+        let before = [line(1, "a"), line(2, "bb"), line(3, "c"), line(4, "d")];
+        for edited in [
+            [line(1, "longer"), line(2, "bb"), line(3, "c"), line(4, "d")],
+            [line(2, "bb"), line(3, "c"), line(4, "d"), line(5, "e")],
+            [line(1, "aa"), line(2, "b"), line(3, "c"), line(4, "d")],
+        ] {
+            let directory = tempfile::tempdir().unwrap();
+            let path = directory.path().join("letters.jsonl");
+            let mut appender = Appender::open(&path).unwrap();
+            appender
+                .append(before.concat().as_bytes(), u64::MAX)
+                .unwrap();
+            fs::write(&path, edited.concat()).unwrap();
+            let repeated = line(9, "repeated");
+            appender.write(repeated.repeat(20).as_bytes()).unwrap();
+            assert_eq!(
+                fs::read_to_string(&path).unwrap(),
+                edited.concat() + &repeated
+            );
+        }
     }
 }

@@ -154,8 +154,8 @@ fn end_last_line(mut file: &File) -> io::Result<()> {
     if let Ok(Line::Fragment(_)) = Line::parse(&String::from_utf8_lossy(line), 1) {
         tracing::warn!(
             bytes = line.len(),
-            "dropping the last dead letter, which was only partly written; its row will be \
-             delivered again"
+            "dropping the last dead letter, which was only partly written; if a crash has cut it \
+             off, its row will be delivered again"
         );
         file.set_len(length - line.len() as u64)?;
     } else {

@@ -22,7 +22,7 @@ use mz_sink_admin::{Fleet, Name, Problem, Record, Upload};
 use mz_sink_config::ComponentPlace;
 use mz_sink_config::tenants::{Listing, Proposal, SinkName, TenantSink};
 use mz_sink_message::{Audience, Form, Message, quoted_setting};
-use mz_sink_runtime::escape::one_line;
+use mz_sink_runtime::escape::{inline, one_line};
 use mz_sink_runtime::preparation::{self, Level};
 use mz_sink_runtime::{Builtin, last_failure};
 
@@ -325,7 +325,7 @@ fn referenced(reference: String) -> Result<ComponentPlace, Problem> {
             Message::new("`reference` is neither a built-in sink nor an image")
                 .advise("upload the component instead"),
         )),
-        Err(error) => Err(Problem::bad_request("component", error.map_text(one_line))),
+        Err(error) => Err(Problem::bad_request("component", error.map_text(inline))),
     }
 }
 

@@ -50,8 +50,8 @@ impl Executor {
         let mut store = self.open(Access::List).await?;
         if store.as_ref().is_some_and(|store| store.has_fragment()) {
             self.notes.push(
-                "ignoring the last line, which was only partly written; its row will be delivered \
-                 again"
+                "ignoring the last line, which was only partly written; if a crash has cut it off, \
+                 its row will be delivered again"
                     .into(),
             );
         }

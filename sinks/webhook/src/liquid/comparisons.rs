@@ -142,11 +142,17 @@ impl<'a> Checker<'a> {
             }
             _ => return None,
         };
-        let value = Context::new(example, self.clock, false).operand(operand, false);
-        Some(Side {
-            name,
-            value: value.ok()?,
-        })
+        let mut context = Context::new(example, self.clock, false);
+        // The size of a list in the text form would be that of its text.
+        if let Some(("row" | "before" | "after", [column, size])) = operand.variable()
+            && size.name() == Some("size")
+            && let value @ Value::String(_, Meaning::ListAsText) =
+                example.get("row")?.field(column.name()?)
+        {
+            return Some(Side { name, value });
+        }
+        let value = context.operand(operand, false).ok()?;
+        Some(Side { name, value })
     }
 }
 
@@ -188,16 +194,34 @@ impl Side {
     }
 }
 
+fn list_as_text(name: &str) -> Problem {
+    Problem::Mismatch(
+        format!("`{name}` is a list in the text form, whose items cannot be told apart"),
+        "set source.typed_values = true (an existing sink then needs `mz-wasm-sink resnapshot`), or \
+         make the test a column of the view"
+            .into(),
+    )
+}
+
+fn is_uuid(text: &str) -> bool {
+    let groups = text.split('-').map(str::len);
+    groups.eq([8, 4, 4, 4, 12])
+        && text
+            .chars()
+            .all(|c| matches!(c, '0'..='9' | 'a'..='f' | '-'))
+}
+
 fn containment_mismatch(whole: &Side, part: &Side) -> Option<Problem> {
     let name = whole.name.as_ref()?;
     match &whole.value {
         Value::Array(items) => {
             let item = Side {
-                name: Some(format!("{name}.first")),
+                name: Some(name.clone()),
                 value: items.first()?.clone(),
             };
-            mismatch_of(&item, Operator::Equal, part)
+            mismatch_of(&item, Operator::Contains, part)
         }
+        Value::String(_, Meaning::ListAsText) => Some(list_as_text(name)),
         Value::Bool(_) | Value::Number(_) | Value::Plain(_) | Value::Object(_) => {
             let reason = format!("{} contains nothing", whole.description());
             let remedy = "use `contains` with a string or a list, and `==` otherwise";
@@ -224,6 +248,10 @@ fn mismatch_of(variable: &Side, operator: Operator, other: &Side) -> Option<Prob
             remedy,
         ));
     }
+    let is_list = matches!(variable.value, Value::String(_, Meaning::ListAsText));
+    if is_list && (name.ends_with(".size") || matches!(other.value, Value::Empty | Value::Blank)) {
+        return Some(list_as_text(name.trim_end_matches(".size")));
+    }
     if can_match(&variable.value, operator, other) {
         return None;
     }
@@ -232,12 +260,17 @@ fn mismatch_of(variable: &Side, operator: Operator, other: &Side) -> Option<Prob
         variable.description(),
         other.description()
     );
+    let test = if operator == Operator::Contains {
+        format!("{name} contains")
+    } else {
+        format!("{name} ==")
+    };
     let remedy = match &variable.value {
         _ if other.name.is_some() => "give both the same type in the view".into(),
         _ if matches!(other.value, Value::Nil | Value::Empty | Value::Blank) => {
             format!("to test for null, write `{name} == nil`")
         }
-        Value::Bool(_) => format!("write `{name} == true` or `{name} == false`"),
+        Value::Bool(_) => format!("write `{test} true` or `{test} false`"),
         Value::String(_, Meaning::Instant) => format!(
             "write `{name} < 'now'`, or a time such as '2026-01-31' or '2026-01-31T12:00:00+01:00'"
         ),
@@ -245,13 +278,16 @@ fn mismatch_of(variable: &Side, operator: Operator, other: &Side) -> Option<Prob
         Value::String(_, Meaning::Interval) => {
             format!("write it as in `{name} > '3 hours'` or `{name} > '1 day 12:00:00'`")
         }
-        Value::String(..) | Value::Placeholder if other.literal_text().is_some() => {
+        Value::String(_, Meaning::Uuid) => {
+            "write a UUID in lower case, with its four hyphens".into()
+        }
+        Value::String(..) if other.literal_text().is_some() => {
             "make it a timestamp in the view".into()
         }
-        Value::String(..) => format!("add quotes, as in `{name} == '{}'`", other.value.text()),
+        Value::String(..) => format!("add quotes, as in `{test} '{}'`", other.value.text()),
         Value::Array(_) => format!("use `contains` for a list, or `{name}.size` for its length"),
         Value::Object(_) => "compare one of its members".into(),
-        _ => format!("remove the quotes, and write a number as in `{name} == 5`"),
+        _ => format!("remove the quotes, and write a number as in `{test} 5`"),
     };
     Some(Problem::Mismatch(reason, remedy))
 }
@@ -259,7 +295,7 @@ fn mismatch_of(variable: &Side, operator: Operator, other: &Side) -> Option<Prob
 /// Returns whether a variable that has values like `example` can be compared with `other`.
 fn can_match(example: &Value, operator: Operator, other: &Side) -> bool {
     use Value::{Array, Blank, Bool, Empty, Nil, Null, Object, Placeholder, Quoted, String};
-    let is_order = !operator.is_equality();
+    let is_order = operator.is_order();
     let text = other.literal_text();
     let is_now = matches!(text, Some("now" | "today"));
     if let Some(kind) = example.time_kind().or(other.value.time_kind()) {
@@ -272,7 +308,8 @@ fn can_match(example: &Value, operator: Operator, other: &Side) -> bool {
         };
     }
     match (example, &other.value) {
-        (String(..) | Placeholder, _) if is_order && is_now => false,
+        (String(..), _) if is_order && is_now => false,
+        (String(_, Meaning::Uuid), _) if let Some(text) = text => is_order || is_uuid(text),
         (_, Nil | Empty | Blank) if is_order => false,
         (Null | Placeholder, _) | (_, Null | Placeholder | Nil | Blank) => true,
         (String(..) | Array(_) | Object(_), Empty) => true,

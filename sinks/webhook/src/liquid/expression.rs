@@ -1,7 +1,7 @@
 //! Parses what stands inside of `{{ }}` and `{% %}`.
 
 use super::filters::{self, Filter};
-use super::{Result, Value, deeper, is_space};
+use super::{Meaning, Result, Value, deeper, is_space};
 
 pub(crate) enum Operand {
     Literal(Value),
@@ -57,6 +57,13 @@ pub(super) enum Operator {
 impl Operator {
     pub fn is_logical(self) -> bool {
         matches!(self, Self::Not | Self::And | Self::Or)
+    }
+
+    pub fn is_order(self) -> bool {
+        matches!(
+            self,
+            Self::AtLeast | Self::AtMost | Self::Greater | Self::Less
+        )
     }
 
     pub fn is_equality(self) -> bool {
@@ -304,7 +311,12 @@ impl<'a> Cursor<'a> {
             }
             units.extend_from_slice(character.encode_utf16(&mut [0; 2]));
         }
-        Some(String::from_utf16_lossy(&units).into())
+        let text = String::from_utf16_lossy(&units);
+        let meaning = match &*text {
+            "now" | "today" => Meaning::Now,
+            _ => Meaning::Text,
+        };
+        Some(Value::String(text.into(), meaning))
     }
 
     pub fn character(&mut self) -> Option<char> {

@@ -7,6 +7,7 @@ use mz_sink_guest::Clock;
 
 use super::expression::{Operand, Operator, Pipeline, Term, written};
 use super::parse::Loop;
+use super::time::compare_spelled_times;
 use super::{Meaning, Node, Object, Result, Value, deeper};
 
 /// Roughly how many bytes one render may allocate.
@@ -171,7 +172,8 @@ impl<'a> Context<'a> {
                 let mut flow = None;
                 for (values, body) in branches {
                     let values = self.operands(values, true)?.into_iter();
-                    let mut values = values.map(|value| self.beside(&subject, value));
+                    let mut values =
+                        values.map(|value| self.beside(&subject, Operator::Equal, value));
                     let matches = values.any(|value| subject.equals(&value));
                     if matches && matches!(flow, None | Some(Flow::Next)) {
                         flow = Some(self.block(body)?);
@@ -335,10 +337,11 @@ impl<'a> Context<'a> {
             .or_else(|| self.globals.get(name))
     }
 
-    /// Returns what `value` stands for in a comparison with `other`. Beside a timestamp, `now` is the
-    /// event's own time, so that a repeated event has the same result.
-    fn beside(&self, other: &Value, value: Value) -> Value {
-        if other.time_kind() == Some(Meaning::Instant)
+    /// Returns what `value` stands for in a comparison with `other`. In an order, or beside a timestamp,
+    /// `'now'` is the event's own time, so that a repeated event has the same result.
+    fn beside(&self, other: &Value, operator: Operator, value: Value) -> Value {
+        if matches!(value, Value::String(_, Meaning::Now))
+            && (operator.is_order() || other.time_kind() == Some(Meaning::Instant))
             && let Some(event_time) = self.globals.get("timestamp")
         {
             return value.resolve_now(event_time);
@@ -352,10 +355,11 @@ impl<'a> Context<'a> {
         if operator == Operator::Not {
             return Ok(!right.is_truthy());
         }
-        let left = self.beside(&right, stack.pop().unwrap_or_default());
-        let right = self.beside(&left, right);
+        let left = self.beside(&right, operator, stack.pop().unwrap_or_default());
+        let right = self.beside(&left, operator, right);
         let is_absent = |value: &Value| value.is_nil() || matches!(value, Value::Placeholder);
-        let order = |is_wanted: fn(Ordering) -> bool| match left.compare(&right) {
+        let compare = || compare_spelled_times(&left, &right).or_else(|| left.compare(&right));
+        let order = |is_wanted: fn(Ordering) -> bool| match compare() {
             Some(ordering) => Ok(is_wanted(ordering)),
             None if is_absent(&left) || is_absent(&right) => Ok(false),
             None if left.time_kind().or(right.time_kind()).is_some() => {

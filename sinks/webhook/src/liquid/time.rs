@@ -59,11 +59,11 @@ impl Value {
         }
     }
 
-    /// Replaces the strings `now` and `today` by the time and the UTC date of `event_time`.
+    /// Replaces the literals `now` and `today` by the time and the UTC date of `event_time`.
     pub(super) fn resolve_now(self, event_time: &Value) -> Value {
         match &self {
-            Self::String(text, _) if &**text == "now" => event_time.clone(),
-            Self::String(text, _) if &**text == "today" => {
+            Self::String(text, Meaning::Now) if &**text == "now" => event_time.clone(),
+            Self::String(_, Meaning::Now) => {
                 let time = event_time.text();
                 let date = time.split('T').next().unwrap_or_default();
                 Self::String(date.into(), Meaning::Instant)
@@ -71,6 +71,13 @@ impl Value {
             _ => self,
         }
     }
+}
+
+/// Orders two strings of unknown types as times, if both spell the same kind of time.
+pub(super) fn compare_spelled_times(left: &Value, right: &Value) -> Option<Ordering> {
+    let mut kinds = [Meaning::Instant, Meaning::Interval].into_iter();
+    let is_untyped = left.time_kind().or(right.time_kind()).is_none();
+    is_untyped.then(|| kinds.find_map(|kind| compare_times(kind, left, right)))?
 }
 
 /// Returns `None` unless both values spell a time of this `kind`.

@@ -6,6 +6,7 @@ use std::cmp::Ordering;
 use std::rc::Rc;
 
 use mz_sink_guest::json_text::push_quoted;
+use mz_sink_guest::text::Type;
 
 use super::time::compare_times;
 
@@ -49,6 +50,12 @@ pub(crate) enum Meaning {
     Instant,
     TimeOfDay,
     Interval,
+    /// The literal `now` or `today`, which can stand for the event's time.
+    Now,
+    /// A `uuid` in an example row.
+    Uuid,
+    /// An array or a list in the text form, in an example row.
+    ListAsText,
     /// The result of `json`.
     Json,
     /// Percent-encoded text in which `+` is a space.
@@ -235,7 +242,7 @@ impl Value {
                 .and_then(|index| text.encode_utf16().nth(index))
                 .map(|unit| String::from_utf16_lossy(&[unit]).into()),
             (Self::Json(text), _) => {
-                Some(Self::object([("text", text.clone().into())]).field(name))
+                Self::from_json(text.trim(), &Type::Json).map(|value| value.field(name))
             }
             (Self::Object(object), _) => {
                 let size = || (name == "size").then(|| object.0.len().into());

@@ -2,6 +2,7 @@
 
 use serde_json::{Value, json};
 
+use crate::host::Host;
 use crate::orders::{refusal, write};
 
 fn in_when(condition: &str) -> Value {
@@ -132,7 +133,7 @@ fn types_that_cannot_match_are_refused_with_the_right_form() {
         ("row.age > '3'", "'3 hours'"),
         ("row.age > '3 fortnights'", "'3 hours'"),
         ("row.tenant < 'now'", "make it a timestamp"),
-        ("row.details.due < 'now'", "make it a timestamp"),
+        ("row.tags contains 5", "`row.tags contains '5'`"),
         ("row.total > nil", "`row.total == nil`"),
         ("row.tags == 'a'", "`contains`"),
         ("row.tags > 2", "`row.tags.size`"),
@@ -219,6 +220,58 @@ fn a_dead_letter_names_its_cause_without_a_value_of_the_row() {
         assert!(
             rejected.contains(cause) && !rejected.contains("canary"),
             "{body}: {rejected}"
+        );
+    }
+}
+
+#[test]
+fn strings_of_unknown_types_are_ordered_as_times_if_both_spell_one() {
+    let values = json!({ "tenant": "now", "details": { "due": "2099-01-01T00:00:00Z", "n": 1 } });
+    for (assigned, condition) in [
+        ("row.day | default: '2099-01-01'", "x > 'now'"),
+        ("row.details.due", "x > 'today'"),
+        ("row.details.due | date: '%Y-%m-%d'", "x > 'now'"),
+        ("row.details.due", "x > '2099-01-01T01:00:00+02:00'"),
+        ("row.age | default: '10 days'", "x > '3 hours'"),
+        ("row.tenant", "x > 'm'"),
+        ("row.details | json | as_json", "x.n == 1"),
+    ] {
+        let body = format!(
+            "{{% if row.id == 7 %}}{{% assign x = {assigned} %}}{{{{ {condition} }}}}{{% else %}}0{{% endif %}}"
+        );
+        let written = write(json!({ "body": body }), "put", &values).unwrap();
+        assert_eq!(
+            written.requests[0]["body"], "true",
+            "{assigned}: {condition}"
+        );
+    }
+}
+
+#[test]
+fn a_list_in_the_text_form_and_a_misspelled_uuid_are_refused() {
+    let views = json!([["v", [0], ["id uuid", "tags text[]"]]]);
+    for (when, remedy) in [
+        ("row.tags contains 'tea'", Some("source.typed_values")),
+        ("row.tags.size > 0", Some("source.typed_values")),
+        ("row.tags != empty", Some("source.typed_values")),
+        ("row.tags != '{}'", None),
+        (
+            "row.id == 'A0EEBC99-9C0B-4EF8-BB6D-6BB9BD380A11'",
+            Some("lower case"),
+        ),
+        ("row.id == 'a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11'", None),
+    ] {
+        let config = json!({ "url": "https://h", "when": when, "deletes": "ignore" });
+        let error = Host::default()
+            .open(&config, &views)
+            .err()
+            .map(|error| error.to_string());
+        assert_eq!(error.is_some(), remedy.is_some(), "{when}: {error:?}");
+        assert!(
+            error
+                .unwrap_or_default()
+                .contains(remedy.unwrap_or_default()),
+            "{when}"
         );
     }
 }

@@ -69,6 +69,10 @@ fn a_setting_that_decides_by_the_operation_or_the_key_is_accepted() {
             true,
         ),
         (json!({ "body": "{{ row.tenant }}" }), true),
+        (
+            json!({ "when": "op == 'put'", "url": "https://h/{{ row.tenant }}" }),
+            false,
+        ),
     ] {
         assert_eq!(is_sent(config.clone(), &json!({})), expected, "{config}");
     }

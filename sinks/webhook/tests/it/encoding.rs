@@ -115,11 +115,19 @@ fn date_shifts_the_time_into_a_named_zone() {
             ", 'asia/kolkata'",
             "01 01:34 +0530 asia/kolkata",
         ),
+        (
+            "2026-01-31T15:04:00Z",
+            ", row.tenant",
+            "31 16:04 +0100 Europe/Paris",
+        ),
         ("2026-01-31T15:04:00Z", ", 360", "31 09:04 -0600 -0600"),
         ("2026-01-31T15:04:00Z", "", "31 15:04 +0000 UTC"),
     ] {
         let body = format!("{{{{ row.due | date: '%d %H:%M %z %Z'{zone} }}}}");
-        let request = request(json!({ "body": body }), &json!({ "due": due }));
+        let request = request(
+            json!({ "body": body }),
+            &json!({ "due": due, "tenant": "Europe/Paris" }),
+        );
         assert_eq!(request["body"], format!("\"{expected}\""));
     }
     let error = refusal(json!({ "body": "{{ row.due | date: '%H', 'New York' }}" }));

@@ -64,6 +64,8 @@ pub fn column(text: &str) -> Column {
         "time" => ColumnType::Time,
         "timestamptz" => ColumnType::TimestampTz,
         "interval" => ColumnType::Interval,
+        "uuid" => ColumnType::Uuid,
+        "text[]" => ColumnType::Other(ty.into()),
         "text" => ColumnType::Text,
         "other" => ColumnType::Other("other".into()),
         other => panic!("unknown type {other}"),

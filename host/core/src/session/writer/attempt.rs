@@ -85,7 +85,8 @@ impl Writer {
             None
         };
         self.annotations.record_removed(earlier, &self.identities);
-        self.annotations.replaces_view = self.spec.omits_first_snapshots
+        // A run that sends snapshots records this too, because it may fail before the next one omits them.
+        self.annotations.replaces_view = self.spec.sends_events()
             && earlier.is_some_and(|earlier| replaces_view(earlier, &self.identities));
         let recorded = self.annotations.binding.and_then(|binding| binding.release);
         let release = self.origin.release.or(recorded);

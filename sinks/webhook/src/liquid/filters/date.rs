@@ -55,7 +55,9 @@ fn format(input: &Value, pattern: &str, zone: &Value, context: &Context) -> Resu
         },
     };
     let (minutes_west, zone_name) = match zone {
-        Value::String(name, _) => (minutes_west_of(name, unix_ms)?, &**name),
+        Value::String(name, _) if zone.number().is_nan() => {
+            (minutes_west_of(name, unix_ms)?, &**name)
+        }
         _ if zone.is_nil() => (0, "UTC"),
         _ => (zone.operand() as i32, ""),
     };

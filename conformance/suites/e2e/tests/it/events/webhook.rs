@@ -246,7 +246,7 @@ async fn settings_that_cannot_work_are_told_before_anything_is_sent() {
         ("body = '{{ row.k },key=secret'", "\"{{ row.k \" not closed"),
         (
             "body = '{% for i in (1..9000000) %}1{% endfor %}'",
-            "render limit exceeded",
+            "two million steps",
         ),
         (
             "body = '{\"key\": \"{{secret:hook_key}}\"}'",

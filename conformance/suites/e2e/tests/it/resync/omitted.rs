@@ -39,7 +39,7 @@ async fn a_kill_before_the_other_views_changes_are_delivered_loses_no_change_of_
         }
         site.sql(&["INSERT INTO data.blue VALUES (7, 'bad')"]).await;
         site.configure_views(&[BLUE, GREEN], "", &sink);
-        let announcement = "omits its snapshot, and sends its changes from now on";
+        let announcement = "omits its snapshot, and sends the changes that follow it";
         assert!(site.command("check", 0).await.contains(announcement));
 
         let refused = site.refuse_bad(503);
@@ -74,7 +74,7 @@ async fn a_view_without_the_history_resumes_from_its_omitted_snapshot_after_a_ki
     site.sql(&["INSERT INTO data.blue VALUES (7, 'bad')"]).await;
     site.retain("data.green").await;
     site.configure_views(&[ORDERS, RETAINED], STOP, IGNORE);
-    assert!(site.command("check", 0).await.contains("from now on"));
+    assert!(site.command("check", 0).await.contains("that follow it"));
 
     let refused = site.refuse_bad(503);
     let mut host = site.start("run");
@@ -148,4 +148,21 @@ async fn a_replacement_without_the_history_stops_until_its_snapshot_is_sent_or_i
         site.sql(&["INSERT INTO data.green VALUES (8, 'h')"]).await;
         assert_eq!(site.keys_of_run().await, [8]);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
+async fn a_replacement_still_stops_after_a_failed_attempt_to_send_its_snapshot() {
+    let mut site = Site::new().await;
+    site.configure_views(&[ORDERS, BLUE], "", IGNORE);
+    assert_eq!(site.keys_of_run().await, [0; 0]);
+    site.configure_views(&[ORDERS, GREEN], "", IGNORE);
+    site.receiver.refuse(|_| Some(401));
+    site.command("run --once --set sink.snapshot=send", 1).await;
+    site.receiver.refuse(|_| None);
+    let output = site.command("run --once", 1).await;
+    assert!(
+        output.contains("takes the place of a removed view"),
+        "{output}"
+    );
 }
