@@ -73,6 +73,7 @@ fn item_example(ty: &Type) -> Value {
         Type::Text | Type::Uuid => "1".into(),
         Type::Boolean => Value::Bool(true),
         Type::Int16 | Type::Int32 | Type::Int64 => Value::Number(1.0),
+        Type::Date | Type::Timestamp | Type::TimestampTz => string("2026-01-31", Meaning::Instant),
         _ => Value::Placeholder,
     }
 }

@@ -129,6 +129,7 @@ fn json_type(view: &View, column: &Column) -> Type {
         ColumnType::Numeric(_) => Type::Numeric,
         ColumnType::Float32 | ColumnType::Float64 => Type::Float64,
         ColumnType::Date | ColumnType::Timestamp | ColumnType::TimestampTz => Type::Timestamp,
+        ColumnType::Text => Type::Text,
         ColumnType::Time => Type::Time,
         ColumnType::Interval => Type::Interval,
         ty if ty.is_integer() => Type::Int64,

@@ -82,10 +82,10 @@ pub struct Annotations {
     /// and a leased sink writes its other views again.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) removed: BTreeSet<String>,
-    /// Whether a view was removed together with the addition of views whose snapshots have not been
-    /// committed. Recorded for an event sink.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) replaces_view: bool,
+    /// The views that were removed from an event sink together with the addition of views whose snapshots
+    /// have not been committed.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) replaced: BTreeSet<String>,
     /// By view name, the frontier at which a view's changes begin, while that is beyond the committed
     /// frontier. The view's omitted snapshot was read just below it.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]

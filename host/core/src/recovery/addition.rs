@@ -4,6 +4,7 @@
 //! retains that history, and otherwise at the present. A view that takes the place of another one may
 //! not start at the present, because the other view's undelivered changes would be lost.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::forecast::{Forecast, is_behind};
@@ -47,7 +48,7 @@ impl Forecast<'_> {
             return Ok(());
         }
         let has_history = self.retains(view, from);
-        if !has_history && replaces_view(stored, current) {
+        if !has_history && !replaced_views(stored, current).is_empty() {
             let object = self.objects[view].object.name();
             return Err(CatalogError::ReplacementLacksHistory(object));
         }
@@ -67,10 +68,15 @@ pub(crate) fn is_known_view(
         || unconfigured(stored, current).any(|old| reads_same_object(old, view))
 }
 
-/// Returns whether the edit that has added the pending views has also removed a view.
-pub(crate) fn replaces_view(stored: &Checkpoint, current: &[ViewIdentity]) -> bool {
-    let is_gone = |old: &ViewIdentity| !current.iter().any(|new| reads_same_object(old, new));
-    stored.annotations().replaces_view || unconfigured(stored, current).any(is_gone)
+/// Returns the names of the views that the edit which has added the pending views has removed, unless they
+/// are configured again.
+pub(crate) fn replaced_views(stored: &Checkpoint, current: &[ViewIdentity]) -> BTreeSet<String> {
+    let is_gone = |old: &&ViewIdentity| !current.iter().any(|new| reads_same_object(old, new));
+    let gone = unconfigured(stored, current).filter(is_gone);
+    let mut names = stored.annotations().replaced.clone();
+    names.retain(|name| current.iter().all(|new| new.name != *name));
+    names.extend(gone.map(|old| old.name.clone()));
+    names
 }
 
 fn unconfigured<'a>(

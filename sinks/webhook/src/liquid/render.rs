@@ -341,7 +341,7 @@ impl<'a> Context<'a> {
     /// `'now'` is the event's own time, so that a repeated event has the same result.
     fn beside(&self, other: &Value, operator: Operator, value: Value) -> Value {
         if matches!(value, Value::String(_, Meaning::Now))
-            && (operator.is_order() || other.time_kind() == Some(Meaning::Instant))
+            && (operator.is_order() || other.is_instant())
             && let Some(event_time) = self.globals.get("timestamp")
         {
             return value.resolve_now(event_time);
@@ -359,13 +359,15 @@ impl<'a> Context<'a> {
         let right = self.beside(&left, operator, right);
         let is_absent = |value: &Value| value.is_nil() || matches!(value, Value::Placeholder);
         let compare = || compare_spelled_times(&left, &right).or_else(|| left.compare(&right));
-        let order = |is_wanted: fn(Ordering) -> bool| match compare() {
+        let order = |is_wanted: fn(Ordering) -> bool| {
+            match compare() {
             Some(ordering) => Ok(is_wanted(ordering)),
             None if is_absent(&left) || is_absent(&right) => Ok(false),
             None if left.time_kind().or(right.time_kind()).is_some() => {
-                Err("a time is compared with a value that is not such a time".to_owned())
+                Err("a time is compared with a value that is not such a time, so cast that value in the view".to_owned())
             }
             None => Ok(false),
+        }
         };
         Ok(match operator {
             Operator::Equal => left.equals(&right),

@@ -33,6 +33,7 @@ impl Meaning {
             Type::Date | Type::Timestamp | Type::TimestampTz => Self::Instant,
             Type::Time => Self::TimeOfDay,
             Type::Interval => Self::Interval,
+            Type::Text => Self::TextColumn,
             _ => Self::Text,
         }
     }
@@ -59,6 +60,15 @@ impl Value {
         }
     }
 
+    /// Whether this is a date or a timestamp, or a string of no known type that spells one.
+    pub(super) fn is_instant(&self) -> bool {
+        match self {
+            Self::String(_, Meaning::Instant) => true,
+            Self::String(text, Meaning::Text) => instant(text).is_some(),
+            _ => false,
+        }
+    }
+
     /// Replaces the literals `now` and `today` by the time and the UTC date of `event_time`.
     pub(super) fn resolve_now(self, event_time: &Value) -> Value {
         match &self {
@@ -76,7 +86,9 @@ impl Value {
 /// Orders two strings of unknown types as times, if both spell the same kind of time.
 pub(super) fn compare_spelled_times(left: &Value, right: &Value) -> Option<Ordering> {
     let mut kinds = [Meaning::Instant, Meaning::Interval].into_iter();
-    let is_untyped = left.time_kind().or(right.time_kind()).is_none();
+    let is_untyped = [left, right]
+        .iter()
+        .all(|value| matches!(value, Value::String(_, Meaning::Text)));
     is_untyped.then(|| kinds.find_map(|kind| compare_times(kind, left, right)))?
 }
 

@@ -45,7 +45,10 @@ pub(crate) enum Value {
 /// The kind of value that a string spells, which decides how it is compared and escaped.
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Meaning {
+    /// A string of no known type, such as a literal or a member of `jsonb`.
     Text,
+    /// The value of a `text` column, which is never taken for a time.
+    TextColumn,
     /// A date or a timestamp.
     Instant,
     TimeOfDay,

@@ -85,6 +85,7 @@ fn times_and_intervals_compare_as_such_and_now_is_the_time_of_the_event() {
         ("row.age == '-22 hours'", "age", "-1 days +02:00:00", true),
         ("row.age < '0s'", "age", "-00:00:00.5", true),
         ("row.tenant == 'today'", "tenant", "today", true),
+        ("row.tenant < '1h'", "tenant", "5m", false),
     ] {
         let values = json!({ column: value });
         assert_eq!(
@@ -234,6 +235,7 @@ fn strings_of_unknown_types_are_ordered_as_times_if_both_spell_one() {
         ("row.details.due", "x > '2099-01-01T01:00:00+02:00'"),
         ("row.age | default: '10 days'", "x > '3 hours'"),
         ("row.tenant", "x > 'm'"),
+        ("timestamp | date: '%F'", "x == 'today'"),
         ("row.details | json | as_json", "x.n == 1"),
     ] {
         let body = format!(

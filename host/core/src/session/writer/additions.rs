@@ -17,7 +17,7 @@ impl Writer {
 
     /// Returns whether the [omitted views](Self::omitted_views) take the place of a removed view.
     pub(in crate::session) fn replaces_view(&self) -> bool {
-        self.annotations.replaces_view
+        !self.annotations.replaced.is_empty()
     }
 
     /// Returns the frontier at which the changes of each view begin, if its snapshot was omitted.

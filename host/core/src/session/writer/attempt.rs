@@ -9,7 +9,7 @@ use crate::cut::Taken;
 use crate::ledger::Mode;
 use crate::other_rows;
 use crate::planted::{self, Planted};
-use crate::recovery::replaces_view;
+use crate::recovery::replaced_views;
 use crate::release::Segment;
 use crate::session::command::{Command, Notice, Write};
 use crate::session::{Context, SessionError};
@@ -86,8 +86,11 @@ impl Writer {
         };
         self.annotations.record_removed(earlier, &self.identities);
         // A run that sends snapshots records this too, because it may fail before the next one omits them.
-        self.annotations.replaces_view = self.spec.sends_events()
-            && earlier.is_some_and(|earlier| replaces_view(earlier, &self.identities));
+        if let Some(earlier) = earlier
+            && self.spec.sends_events()
+        {
+            self.annotations.replaced = replaced_views(earlier, &self.identities);
+        }
         let recorded = self.annotations.binding.and_then(|binding| binding.release);
         let release = self.origin.release.or(recorded);
         let continues = found.as_ref().is_some_and(|found| found.frontier.is_some())
@@ -256,7 +259,10 @@ impl Writer {
         self.annotations.resync = self.pending_resyncs(&in_flight.info);
         let mut annotations = self.annotations.clone();
         annotations.has_put_all_keys = in_flight.has_put_all_keys;
-        annotations.replaces_view &= identities.len() < self.identities.len();
+        let lists_all_views = identities.len() == self.identities.len();
+        if lists_all_views {
+            annotations.replaced.clear();
+        }
         (annotations.starts).retain(|_, start| Some(*start) > in_flight.next.frontier);
         if !in_flight.info.snapshot_of.is_empty() {
             annotations.load = None;

@@ -165,4 +165,6 @@ async fn a_replacement_still_stops_after_a_failed_attempt_to_send_its_snapshot()
         output.contains("takes the place of a removed view"),
         "{output}"
     );
+    site.configure_views(&[ORDERS, BLUE, GREEN], "", IGNORE);
+    assert_eq!(site.keys_of_run().await, [1, 2, 3, 4, 5]);
 }
