@@ -24,7 +24,9 @@ async fn embed_slowly(site: &Site, rows: usize) -> Arc<AtomicUsize> {
     };
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
-    tokio::spawn(axum::serve(listener, Router::new().route("/", post(embed))).into_future());
+    // Another test's sink may still be posting to the root of this port, if its server had it before.
+    let router = Router::new().route("/slow-embeddings", post(embed));
+    tokio::spawn(axum::serve(listener, router).into_future());
 
     let rows = Vec::from_iter((0..rows).map(|k| format!("({k}, 'text {k}', 1)"))).join(", ");
     site.sql("DROP TABLE t").await;
@@ -33,7 +35,8 @@ async fn embed_slowly(site: &Site, rows: usize) -> Arc<AtomicUsize> {
     site.sql(&format!("INSERT INTO t VALUES {rows}")).await;
     let settings = format!(
         "[sink]\nrequests_in_flight = 1\ntypes.n = 'string'\ntransforms = [{{ attribute = 'meaning', \
-         sources = ['v'], endpoint = '{url}', model = 'any', dimensions = 2, batch_texts = 1 }}]\n"
+         sources = ['v'], endpoint = '{url}/slow-embeddings', model = 'any', dimensions = 2, \
+         batch_texts = 1 }}]\n"
     );
     for name in [
         "d/tenants/acme.toml",
