@@ -140,9 +140,21 @@ impl Record {
         }
     }
 
+    /// Whether `item` belongs to a schema that no route or field has as its type. Such a schema is only
+    /// a part of others, which list its fields themselves.
+    fn is_in_unnamed_schema(&self, item: &str) -> bool {
+        let name = item
+            .strip_prefix("schema ")
+            .and_then(|rest| rest.split(' ').next());
+        name.is_some_and(|name| !self.0.values().any(|types| types.contains(name)))
+    }
+
     /// Describes each item of `released` that this record lacks, or has with another type.
     pub(super) fn breaks(&self, released: &Self) -> Vec<String> {
         let broken = released.0.iter().filter_map(|(item, then)| {
+            if released.is_in_unnamed_schema(item) {
+                return None;
+            }
             let Some(now) = self.0.get(item) else {
                 return Some(format!("{item} is gone"));
             };
