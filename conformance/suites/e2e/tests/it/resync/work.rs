@@ -120,6 +120,7 @@ async fn a_repair_takes_little_more_memory_than_its_comparison() {
         .batch_execute(&damage.replace("(9,", "(8,"))
         .await
         .unwrap();
+    site.control.set_retention(ORDERS, 1000).unwrap();
     site.world.lose_history(ORDERS).await.unwrap();
     site.command("run --once", 0).await;
     let wrong = client
@@ -156,12 +157,17 @@ async fn many_dead_letters_in_a_file_cost_little_memory_and_are_not_read_for_one
         let sinks = site.start("sinks --json").end(PATIENCE).await.unwrap();
         sinks.stdout.contains("20000 dead letters")
     };
-    // The first duplicate makes the worker index the file.
-    site.duplicate_and_fix(&mut host, has_one_more).await;
-    let before = measure(&host, "io", "rchar:").unwrap();
-    site.duplicate_and_fix(&mut host, has_one_more).await;
-    let read = measure(&host, "io", "rchar:").unwrap() - before;
-    assert!(read < lines.len() as u64 / 10, "{read} bytes");
+    // The worker reads the file once for its first duplicate and once for its first delivery, which can
+    // overlap the second round.
+    for round in 1.. {
+        let before = measure(&host, "io", "rchar:").unwrap();
+        site.duplicate_and_fix(&mut host, has_one_more).await;
+        let read = measure(&host, "io", "rchar:").unwrap() - before;
+        if read < lines.len() as u64 / 10 {
+            break;
+        }
+        assert!(round < 4, "{read} bytes");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
