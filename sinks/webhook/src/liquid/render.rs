@@ -21,6 +21,9 @@ pub(super) const TOO_LARGE: &str = "it needs more than 64 MiB";
 pub(super) const TOO_LONG: &str =
     "it takes more than two million steps, as a loop over a long list can";
 
+const NOT_A_TIME: &str =
+    "a time is compared with a value that is not such a time, so cast that value in the view";
+
 /// Literal texts, and the values between them, which are not escaped yet.
 #[derive(Default)]
 pub(crate) struct Rendered {
@@ -359,15 +362,11 @@ impl<'a> Context<'a> {
         let right = self.beside(&left, operator, right);
         let is_absent = |value: &Value| value.is_nil() || matches!(value, Value::Placeholder);
         let compare = || compare_spelled_times(&left, &right).or_else(|| left.compare(&right));
-        let order = |is_wanted: fn(Ordering) -> bool| {
-            match compare() {
+        let order = |is_wanted: fn(Ordering) -> bool| match compare() {
             Some(ordering) => Ok(is_wanted(ordering)),
             None if is_absent(&left) || is_absent(&right) => Ok(false),
-            None if left.time_kind().or(right.time_kind()).is_some() => {
-                Err("a time is compared with a value that is not such a time, so cast that value in the view".to_owned())
-            }
+            None if left.time_kind().or(right.time_kind()).is_some() => Err(NOT_A_TIME.to_owned()),
             None => Ok(false),
-        }
         };
         Ok(match operator {
             Operator::Equal => left.equals(&right),
