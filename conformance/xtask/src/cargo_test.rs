@@ -4,16 +4,15 @@
 //! would be compiled again.
 
 use std::io::{BufRead, BufReader};
-use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
 
 use crate::share::Share;
-use crate::{packages, process, pubsub, setup, workspace};
+use crate::{packages, process, pubsub, setup};
 
 /// Filters for the ignored tests that other steps run.
-const OTHER_STEPS: &[&str] = &[
+pub const OTHER_STEPS: &[&str] = &[
     "::llama_cpp_",
     "::privileged_",
     "::slow_",
@@ -42,9 +41,6 @@ pub const BUILD: &[&str] = &[
     "--tests",
     "--examples",
 ];
-
-/// The test program that takes as long as all others together.
-const LONGEST: &str = "end_to_end";
 
 /// Builds all programs. Tests start programs of other packages, but `cargo test` builds only those of their
 /// own package.
@@ -80,7 +76,8 @@ pub fn basic(share: &Share) -> Result<()> {
     counted(command.env(NO_SERVERS, "1"))
 }
 
-fn prepared(share: &Share) -> Result<Command> {
+/// Installs and builds what all tests need, and returns `cargo test` for the workspace.
+pub fn prepared(share: &Share) -> Result<Command> {
     setup::servers()?;
     packages::install()?;
     build()?;
@@ -103,86 +100,9 @@ pub fn selected(arguments: &[String], share: &Share) -> Result<()> {
     counted(&mut command)
 }
 
-fn skip(command: &mut Command, filters: &[&str]) {
+/// Leaves out the tests whose names contain one of the filters.
+pub fn skip(command: &mut Command, filters: &[&str]) {
     command.args(filters.iter().flat_map(|filter| ["--skip", filter]));
-}
-
-/// Runs the tests that neither [`basic`] nor another step runs.
-pub fn remaining(share: &Share) -> Result<()> {
-    let mut doctests = prepared(share)?;
-    let root = process::root()?;
-    let mut covered = workspace::packages(&root)?;
-    covered.retain(|package| package.is_default);
-    let left_out = share.left_out();
-    for filter in &left_out {
-        println!("left to --full: {filter}");
-    }
-    // cargo runs one program at a time, and several of the shorter ones mostly wait.
-    let mut longest = Vec::new();
-    let mut others = Vec::new();
-    for (name, manifest, mut program) in programs()? {
-        configure(&mut program, share)?;
-        let is_covered = covered
-            .iter()
-            .any(|package| package.manifest_path == manifest);
-        program.arg(if is_covered {
-            "--ignored"
-        } else {
-            "--include-ignored"
-        });
-        skip(&mut program, OTHER_STEPS);
-        skip(&mut program, &left_out);
-        if name == LONGEST {
-            longest.push(program);
-        } else {
-            others.push(program);
-        }
-    }
-    // Only the names of doctests contain this. `--doc` would run rustdoc on crates without any, too.
-    doctests.args(["--", "(line "]);
-    for package in &covered {
-        // The name of a doctest begins with its file.
-        doctests
-            .arg("--skip")
-            .arg(package.folder()?.strip_prefix(&root)?.join("src"));
-    }
-    others.push(doctests);
-    let (first, second) = std::thread::scope(|scope| {
-        let second = scope.spawn(|| tallied(&mut others));
-        (tallied(&mut longest), second.join())
-    });
-    let second = second.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
-    report(&[first?, second?])
-}
-
-/// The name, manifest and command of each test program.
-fn programs() -> Result<Vec<(String, PathBuf, Command)>> {
-    let mut build = process::cargo(&["test", "--workspace", "--no-run", "--quiet"])?;
-    let messages = process::output(build.arg("--message-format=json-render-diagnostics"))?;
-    let mut programs = Vec::new();
-    for line in messages.lines() {
-        let message: serde_json::Value = serde_json::from_str(line)?;
-        let (Some(executable), Some(manifest), Some(name), Some(true)) = (
-            message["executable"].as_str(),
-            message["manifest_path"].as_str(),
-            message["target"]["name"].as_str(),
-            message["profile"]["test"].as_bool(),
-        ) else {
-            continue;
-        };
-        let manifest = PathBuf::from(manifest);
-        let folder = manifest.parent().context("no folder")?;
-        let mut command = process::command(executable)?;
-        command
-            .current_dir(folder)
-            .env("CARGO_MANIFEST_DIR", folder);
-        programs.push((name.to_owned(), manifest, command));
-    }
-    ensure!(
-        programs.iter().any(|(name, ..)| name == LONGEST),
-        "cargo has not built {LONGEST}"
-    );
-    Ok(programs)
 }
 
 /// Tells the tests which part of their matrices to run.
@@ -193,7 +113,8 @@ pub fn select_share(command: &mut Command, share: &Share) {
     command.env("E2E_ROTATION", share.rotation.to_string());
 }
 
-fn configure(command: &mut Command, share: &Share) -> Result<()> {
+/// Gives tests their part of the matrices, and the compilers for other languages.
+pub fn configure(command: &mut Command, share: &Share) -> Result<()> {
     select_share(command, share);
     // New projects in C and Go are built with the compilers on PATH. Tests have caches of their own,
     // where these compilers would first build their libraries again.
@@ -210,7 +131,8 @@ fn counted(command: &mut Command) -> Result<()> {
 }
 
 /// Prints the failures again, so that later output does not bury them, and then the totals.
-fn report(runs: &[Run]) -> Result<()> {
+pub fn report<'a>(runs: impl IntoIterator<Item = &'a Run>) -> Result<()> {
+    let runs = Vec::from_iter(runs);
     runs.iter().for_each(|run| print!("{}", run.failures));
     let sum = |count: fn(&Tally) -> u64| runs.iter().map(|run| count(&run.tally)).sum::<u64>();
     println!(
@@ -232,7 +154,7 @@ fn report(runs: &[Run]) -> Result<()> {
 
 /// The outcome of several commands.
 #[derive(Default)]
-struct Run {
+pub struct Run {
     tally: Tally,
     /// Empty if all have succeeded.
     failures: String,
@@ -271,7 +193,7 @@ impl Tally {
 }
 
 /// Runs commands one after the other, shows their output, and counts the tests.
-fn tallied(commands: &mut [Command]) -> Result<Run> {
+pub fn tallied(commands: &mut [Command]) -> Result<Run> {
     let mut run = Run::default();
     for command in commands {
         let shown = process::shown(command);

@@ -47,6 +47,7 @@ mod protocols;
 mod pubsub;
 mod recipes;
 mod released;
+mod remaining;
 mod sdks;
 mod setup;
 mod share;

@@ -8,8 +8,8 @@ use anyhow::{Context, Result, bail};
 use crate::background::Background;
 use crate::{
     cargo_test, checks, clippy, crates, deny, guests, install, kubernetes, linters, materialize,
-    meilisearch, opensearch, pgvector, privileged, process, pubsub, released, sdks, setup, share,
-    sim, slow, soak, valkey,
+    meilisearch, opensearch, pgvector, privileged, process, pubsub, released, remaining, sdks,
+    setup, share, sim, slow, soak, valkey,
 };
 
 /// The options of `cargo xtask test`.
@@ -30,6 +30,9 @@ pub struct Options {
     /// This step and those after it.
     #[arg(long, value_name = "STEP", value_parser = names(), conflicts_with_all = ["quick", "only"])]
     from: Option<String>,
+    /// Begin no further slice of the ignored tests after this many seconds. The first slice always runs.
+    #[arg(long, value_name = "SECONDS", value_parser = deadline, conflicts_with_all = ["quick", "full"])]
+    deadline: Option<Instant>,
     /// Show the steps that would run, and run none.
     #[arg(long)]
     list: bool,
@@ -43,6 +46,8 @@ enum Ended {
     Passed,
     /// The reason.
     Skipped(&'static str),
+    /// The number of tests that were left out at the deadline. The others have passed.
+    Shortened(usize),
 }
 
 struct Step {
@@ -111,9 +116,12 @@ const STEPS: &[Step] = &[
                 [] => options.share().unused_components(),
                 _ => Vec::new(),
             })?;
-            passed(match &options.arguments[..] {
-                [] => cargo_test::remaining(&options.share()),
-                arguments => cargo_test::selected(arguments, &options.share()),
+            if !options.arguments.is_empty() {
+                return passed(cargo_test::selected(&options.arguments, &options.share()));
+            }
+            Ok(match remaining::run(&options.share(), options.deadline)? {
+                0 => Ended::Passed,
+                left_out => Ended::Shortened(left_out),
             })
         },
         is_quick: false,
@@ -287,6 +295,11 @@ fn names() -> Vec<&'static str> {
     STEPS.iter().map(|step| step.name).collect()
 }
 
+fn deadline(seconds: &str) -> Result<Instant> {
+    let seconds: u32 = seconds.parse()?;
+    Ok(Instant::now() + Duration::from_secs(seconds.into()))
+}
+
 fn passed(result: Result<()>) -> Result<Ended> {
     result.map(|()| Ended::Passed)
 }
@@ -342,7 +355,11 @@ pub fn run(options: &Options) -> Result<()> {
             Ended::Passed => println!("== {}: passed in {}", step.name, seconds(time)),
             Ended::Skipped(why) => {
                 println!("== {}: SKIPPED, {why}", step.name);
-                skipped.push(step.name);
+                skipped.push(step.name.to_owned());
+            }
+            Ended::Shortened(tests) => {
+                println!("== {}: SKIPPED {tests} tests at the deadline", step.name);
+                skipped.push(format!("{tests} tests of the step {}", step.name));
             }
         }
         done.push((step.name, time));
@@ -360,7 +377,7 @@ pub fn run(options: &Options) -> Result<()> {
     println!("\n{}", table(&done));
     let but = match skipped.is_empty() {
         true => String::new(),
-        false => format!(", but {} was SKIPPED", skipped.join(", ")),
+        false => format!(", but SKIPPED: {}", skipped.join(", ")),
     };
     println!("all steps passed in {}{but}", seconds(started.elapsed()));
     Ok(())
