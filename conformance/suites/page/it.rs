@@ -150,7 +150,7 @@ async fn browse(script: &str, arguments: &[&str]) -> String {
         .stderr(Stdio::piped())
         .kill_on_drop(true)
         .output();
-    let looked = tokio::time::timeout(std::time::Duration::from_secs(180), looking);
+    let looked = tokio::time::timeout(std::time::Duration::from_secs(420), looking);
     let looked = looked.await.unwrap().unwrap();
     let said = String::from_utf8_lossy(&looked.stdout);
     let errors = String::from_utf8_lossy(&looked.stderr);

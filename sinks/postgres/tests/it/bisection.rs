@@ -1,5 +1,7 @@
 //! The server finds the refused rows by itself, with the same results as the sink.
 
+use std::sync::atomic::Ordering;
+
 use serde_json::json;
 
 use crate::rows::view;
@@ -63,6 +65,8 @@ impl World {
 fn refused_rows_cost_no_statements_of_their_own() {
     for (writer, fault) in WRITERS.into_iter().zip([FAULTS[0], FAULTS[3], FAULTS[1]]) {
         let mut world = open(&format!("{TABLE}; {writer}"));
+        // The block pauses twice a second, so a busy machine would send it more often.
+        world.server.is_clock_stopped.store(true, Ordering::Relaxed);
         let changes = puts(ROWS, 10, &[fault]);
         let size: usize = changes.iter().map(String::len).sum();
         for is_snapshot in [true, false] {

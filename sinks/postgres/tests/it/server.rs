@@ -3,6 +3,7 @@
 use std::cell::RefCell;
 use std::error::Error;
 use std::pin::Pin;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock, Mutex, PoisonError};
 
 use bytes::{Bytes, BytesMut};
@@ -36,6 +37,8 @@ pub struct Server {
     pub failed_row: Arc<Mutex<String>>,
     /// If set, each statement for the table `t` with the most rows that one node of its plan has read.
     pub reads: Arc<Mutex<Option<Reads>>>,
+    /// Whether the time stands still within a transaction.
+    pub is_clock_stopped: Arc<AtomicBool>,
     /// The embeddings service.
     pub service: Service,
     /// Connections without a transaction, with the URL that they were made for.
@@ -94,6 +97,7 @@ impl Server {
             findings: Arc::default(),
             failed_row: Arc::default(),
             reads: Arc::default(),
+            is_clock_stopped: Arc::default(),
             service: Service::default(),
             idle: Arc::default(),
         }
@@ -256,7 +260,14 @@ impl Transaction for Open {
             .map(|statement| {
                 self.server.sent.lock().unwrap().add(statement);
                 self.count_reads(statement);
-                one(&self.client, statement)
+                if !self.server.is_clock_stopped.load(Ordering::Relaxed) {
+                    return one(&self.client, statement);
+                }
+                let stopped = Statement {
+                    sql: statement.sql.replace("clock_timestamp()", "now()"),
+                    params: statement.params.clone(),
+                };
+                one(&self.client, &stopped)
             })
             .collect()
     }
