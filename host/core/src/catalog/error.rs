@@ -234,6 +234,8 @@ pub enum CatalogError {
     /// The object takes the place of a removed view in a sink that omits first snapshots, and lacks the
     /// history since the last commit.
     ReplacementLacksHistory(String),
+    /// The omitted snapshot of an added view was interrupted, and cannot be read at the same timestamp again.
+    OmissionInterrupted(String),
     /// The catalog lists no shard for the object. This is normal for a moment after its creation.
     NoStorage(String),
     /// The checkpoint says that the object can never change again, but the catalog reports that it

@@ -90,6 +90,10 @@ pub struct Annotations {
     /// frontier. The view's omitted snapshot was read just below it.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) starts: BTreeMap<String, Frontier>,
+    /// By view name, the timestamp of an added view's omitted snapshot, from the start of its read until it
+    /// is committed. The view's later changes are lost unless it is read at that timestamp again.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) omitted_at: BTreeMap<String, Timestamp>,
     /// The timestamp of each view's last snapshot, recorded under the diff envelope. A snapshot
     /// supersedes the view's earlier dead letters.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]

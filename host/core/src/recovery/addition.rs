@@ -2,7 +2,8 @@
 //!
 //! The changes before that start are never sent. So the view starts at the sink's last commit if it
 //! retains that history, and otherwise at the present. A view that takes the place of another one may
-//! not start at the present, because the other view's undelivered changes would be lost.
+//! not start at the present, because the other view's undelivered changes would be lost. A view whose
+//! snapshot was interrupted keeps the start that the checkpoint has recorded for it.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -11,7 +12,7 @@ use super::forecast::{Forecast, is_behind};
 use crate::catalog::{CatalogError, Change, Reconciled};
 use crate::checkpoint::{Checkpoint, ViewIdentity};
 use crate::release::resume_as_of;
-use crate::types::Frontier;
+use crate::types::{Frontier, Timestamp};
 
 /// The history that Materialize keeps without `RETAIN HISTORY`. It expires before it can be read.
 const DEFAULT_RETENTION: Duration = Duration::from_secs(1);
@@ -26,11 +27,26 @@ impl Forecast<'_> {
             && !is_behind(found, from)
     }
 
+    /// Checks that an omitted snapshot that was interrupted can be read at `read_at` again.
+    pub(crate) fn check_repeatable(
+        &self,
+        view: usize,
+        read_at: Timestamp,
+    ) -> Result<(), CatalogError> {
+        if self.retains(view, read_at.saturating_add(1)) {
+            return Ok(());
+        }
+        Err(CatalogError::OmissionInterrupted(
+            self.objects[view].object.name(),
+        ))
+    }
+
     /// Turns the [`Change::Added`] of the view at index `view` into [`Change::AddedWithoutSnapshot`] if
     /// the sink omits its snapshot. `current` has the identities of all configured views.
     ///
     /// # Errors
-    /// Returns an error if omitting the snapshot would lose the changes of a removed view.
+    /// Returns an error if omitting the snapshot would lose the changes of a removed view, or those since
+    /// an interrupted snapshot.
     pub(crate) fn classify_addition(
         &self,
         stored: &Checkpoint,
@@ -47,7 +63,13 @@ impl Forecast<'_> {
         if !is_omitted {
             return Ok(());
         }
-        let has_history = self.retains(view, from);
+        let has_history = match stored.annotations().omitted_at.get(&now.identity.name) {
+            Some(&read_at) => {
+                self.check_repeatable(view, read_at)?;
+                read_at < from
+            }
+            None => self.retains(view, from),
+        };
         if !has_history && !replaced_views(stored, current).is_empty() {
             let object = self.objects[view].object.name();
             return Err(CatalogError::ReplacementLacksHistory(object));

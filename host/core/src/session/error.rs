@@ -222,7 +222,9 @@ impl SessionError {
                 CatalogError::NoCluster { .. } => "unknown-cluster",
                 CatalogError::CheckpointAhead { .. } => "checkpoint-ahead",
                 CatalogError::StandsStill { .. } => "stands-still",
-                CatalogError::ReplacementLacksHistory(_) => "history-lost",
+                CatalogError::ReplacementLacksHistory(_) | CatalogError::OmissionInterrupted(_) => {
+                    "history-lost"
+                }
                 CatalogError::BadName(_)
                 | CatalogError::Ambiguous { .. }
                 | CatalogError::NoStorage(_)

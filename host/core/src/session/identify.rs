@@ -214,6 +214,9 @@ impl Session {
             if annotations.resync.contains(&current.view.name) {
                 self.reader.expired.add_gap(index, GapCause::Interrupted);
             }
+            if let Some(read_at) = annotations.omitted_at.get(&current.view.name) {
+                self.reader.expired.interrupted_at.insert(index, *read_at);
+            }
         }
         Ok(current)
     }

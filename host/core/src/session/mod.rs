@@ -454,6 +454,7 @@ impl Session {
                 self.pump();
             }
         }
+        self.record_omission_if_due();
         self.rebuild_if_due();
         self.finish_if_caught_up();
         self.maintain_if_due();

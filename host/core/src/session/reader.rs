@@ -122,6 +122,7 @@ pub(super) struct Reader {
     rebuild: Rebuild,
     /// The frontier at which the snapshots that are being read will commit, if they are omitted.
     omits_at: Option<Frontier>,
+    omission: omission::Progress,
     estimates: Estimates,
 }
 
@@ -147,6 +148,7 @@ impl Reader {
             loads: Loads::default(),
             rebuild: Rebuild::default(),
             omits_at: None,
+            omission: omission::Progress::default(),
             estimates: Estimates::default(),
             spec,
             config,
@@ -156,6 +158,7 @@ impl Reader {
 
     pub(super) fn connect(&mut self, cx: &mut Context) {
         self.phase = Phase::Resolving(Resolving::Connecting);
+        self.omission.reading_at.clear();
         // Discard the rows of an interrupted ledger rebuild, because the new lookup may resolve to
         // different objects.
         if std::mem::take(&mut self.rebuild.is_reading) {

@@ -1,7 +1,7 @@
 //! Executes the [recovery decision](crate::recovery) for views that cannot resume, and records it
 //! in the checkpoint before any of their rows are written.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::command::Notice;
 use super::reader::first_resync_time;
@@ -9,7 +9,6 @@ use super::{Session, SessionError};
 use crate::catalog::CatalogError;
 use crate::ledger::GapCause;
 use crate::recovery::{Cause, LedgerState, Recovery};
-use crate::release::resume_as_of;
 use crate::types::{Envelope, Frontier};
 
 impl Session {
@@ -82,24 +81,37 @@ impl Session {
         if !self.writer.is_ready() {
             return Ok(());
         }
-        let omitted = self.writer.omitted_views().into_iter();
-        let (retained, late): (BTreeSet<_>, BTreeSet<_>) =
-            omitted.partition(|view| self.reader.retains(*view, from));
-        if let Some(view) = late.first()
+        let mut by_time = BTreeMap::<_, BTreeSet<_>>::new();
+        for view in self.writer.omitted_views() {
+            let read_at = self.reader.omission_time(view, from)?;
+            by_time.entry(read_at).or_default().insert(view);
+        }
+        if let Some(view) = by_time.get(&None).and_then(BTreeSet::first)
             && self.writer.replaces_view()
         {
             let object = self.reader.objects()[*view].object.name();
             return Err(CatalogError::ReplacementLacksHistory(object).into());
         }
-        let views = self.writer.views();
-        if retained.is_empty() {
-            self.reader.omit(late, from, None, views, &mut self.cx);
-        } else {
-            let read_at = Some(resume_as_of(from));
+        // History can expire, so the views that need it come first.
+        if let Some((read_at, snapshots)) = by_time.pop_last() {
+            let views = self.writer.views();
             self.reader
-                .omit(retained, from, read_at, views, &mut self.cx);
+                .omit(snapshots, from, read_at, views, &mut self.cx);
         }
         Ok(())
+    }
+
+    /// Stores the timestamp of the omitted snapshots that are being read, unless the checkpoint has it.
+    pub(super) fn record_omission_if_due(&mut self) {
+        if self.ending.is_none()
+            && self.writer.is_ready()
+            && let Err(error) = self
+                .writer
+                .record_omission(|view| self.reader.omitted_at(view), &mut self.cx)
+        {
+            self.fail(error);
+            self.pump();
+        }
     }
 
     pub(super) fn rebuild_if_due(&mut self) {

@@ -54,6 +54,14 @@ impl Reader {
             &mut error,
             self.objects.get(view).map(|found| found.object.sql_name()),
         );
+        if matches!(class, ErrorClass::HistoryLost | ErrorClass::StreamPoisoned)
+            && let Some(error) = self.unrepeatable_omission()
+        {
+            return Outcome::Failed(error.into());
+        }
+        if class == ErrorClass::StreamPoisoned {
+            self.omission.failed_after = Some(self.backlog.changes_read);
+        }
         let after_error = self.spec.preferred(Cause::ViewError);
         let is_retryable = match class {
             ErrorClass::StreamPoisoned if after_error != Recovery::Stop => {
@@ -244,6 +252,7 @@ impl Reader {
         failure: SessionError,
         cx: &mut Context,
     ) -> Outcome {
+        self.keep_omission_time(&failure);
         self.disconnect(cx);
         let jitter = self.retries.entropy.unit();
         if !is_retryable {

@@ -36,6 +36,8 @@ pub(in crate::session) struct Expired {
     pub(in crate::session) recorded_until: Option<Timestamp>,
     /// The frontier at which a view's changes begin, if it was added without a snapshot.
     pub(in crate::session) starts: BTreeMap<usize, Frontier>,
+    /// The timestamp at which a view's omitted snapshot must be read, because a read at it was interrupted.
+    pub(in crate::session) interrupted_at: BTreeMap<usize, Timestamp>,
     /// The first snapshot timestamp that this worker held after claiming the sink. Without a
     /// ledger, a repeated snapshot for an event sink must use a later timestamp.
     pub(super) first_held: Option<Timestamp>,

@@ -262,6 +262,7 @@ impl Reader {
             SourceError::Temporary(error) => error,
             other => return self.failed(0, other, cx),
         };
+        self.keep_omission_time(&error);
         if let SessionError::Server {
             class: ErrorClass::Fatal,
             error,

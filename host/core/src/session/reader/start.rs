@@ -266,6 +266,8 @@ impl Reader {
         }
         if let Some((from, as_of)) = self.omits_at.zip(as_of) {
             self.isolate_snapshots(plan, from, as_of);
+            let read_at = read_at.unwrap_or(as_of);
+            self.omission.reading_at = plan.snapshots.iter().map(|view| (*view, read_at)).collect();
         }
         if plan.is_streamed
             && let Some((read_at, as_of)) = read_at.zip(as_of)

@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Writer;
-use crate::types::Frontier;
+use crate::session::{Context, SessionError};
+use crate::types::{Frontier, Timestamp};
 
 impl Writer {
     /// Returns the added views whose omitted snapshots have not been committed.
@@ -27,6 +28,29 @@ impl Writer {
         views
             .filter_map(|(index, view)| Some((index, *starts.get(&view.name)?)))
             .collect()
+    }
+
+    /// Writes a checkpoint if it does not have the timestamp that `omitted_at` gives for each omitted view.
+    pub(in crate::session) fn record_omission(
+        &mut self,
+        omitted_at: impl Fn(usize) -> Option<Timestamp>,
+        cx: &mut Context,
+    ) -> Result<(), SessionError> {
+        let mut has_changed = false;
+        for view in self.omitted_views() {
+            let name = &self.identities[view].name;
+            let read_at = omitted_at(view);
+            let recorded = match read_at {
+                Some(read_at) => self.annotations.omitted_at.insert(name.clone(), read_at),
+                None => self.annotations.omitted_at.remove(name),
+            };
+            has_changed |= recorded != read_at;
+        }
+        if has_changed {
+            self.heartbeat(cx)
+        } else {
+            Ok(())
+        }
     }
 
     /// Records where the changes of `views` begin after their snapshots, if not at the batch's end.

@@ -1,5 +1,7 @@
 //! With `snapshot = "ignore"`, an added view loses no change that follows its omitted snapshot.
 
+use e2e::{Host, PATIENCE};
+
 use super::Site;
 
 const BLUE: &str = "{ object = 'data.blue', key = 'k' }";
@@ -16,6 +18,18 @@ impl Site {
              AS SELECT k, v FROM {table}"
         );
         self.sql(&[&create]).await;
+    }
+
+    /// Starts a worker whose omitted snapshot of `object` stalls, and waits until it has recorded that.
+    async fn stall_omission(&self, object: &str) -> Host {
+        self.control.stall_stream(object, true).unwrap();
+        let mut host = self.start("run");
+        host.until("the timestamp of the snapshot", async |_| {
+            let shown = self.command("checkpoint export", 0).await;
+            shown.contains("omitted_at")
+        })
+        .await;
+        host
     }
 
     fn configure_views(&self, views: &[&str], source: &str, sink: &str) {
@@ -167,4 +181,97 @@ async fn a_replacement_still_stops_after_a_failed_attempt_to_send_its_snapshot()
     );
     site.configure_views(&[ORDERS, BLUE, GREEN], "", IGNORE);
     assert_eq!(site.keys_of_run().await, [1, 2, 3, 4, 5]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
+async fn an_interrupted_snapshot_is_repeated_at_its_own_timestamp() {
+    const OBJECT: &str = "materialize.public.orders_v2";
+    for is_killed in [true, false] {
+        let mut site = Site::with_stock_flags(false).await;
+        site.configure_views(&[BLUE], "", IGNORE);
+        assert_eq!(site.keys_of_run().await, [0; 0]);
+        site.retain("data.green").await;
+        site.configure_views(&[BLUE, RETAINED], "", IGNORE);
+        let mut host = site.stall_omission(OBJECT).await;
+        site.sql(&[
+            "INSERT INTO data.green VALUES (8, 'h')",
+            "DELETE FROM data.green WHERE k = 6",
+        ])
+        .await;
+        if is_killed {
+            host.kill_9().unwrap();
+            site.control.stall_stream(OBJECT, false).unwrap();
+            assert!(site.command("check", 0).await.contains("that follow it"));
+        } else {
+            site.control.stop();
+            site.control.start();
+            host.until_logged("trying again").await;
+            site.control.stall_stream(OBJECT, false).unwrap();
+            host.until("both changes", async |_| {
+                e2e::deliveries(&site.receiver).unwrap().len() >= 2
+            })
+            .await;
+            host.terminate().unwrap();
+            host.end(PATIENCE).await.unwrap();
+        }
+        assert_eq!(site.keys_of_run().await, [6, 8], "{is_killed}");
+        let exported = site.command("checkpoint export", 0).await;
+        assert!(!exported.contains("omitted_at"), "{exported}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
+async fn an_interrupted_snapshot_without_history_stops_until_it_is_sent_or_the_view_is_added_again()
+{
+    const OBJECT: &str = "materialize.data.green";
+    for (views, sink, expected) in [
+        (
+            &[BLUE, GREEN][..],
+            "snapshot = 'send'",
+            &[1, 2, 4, 5, 6, 8][..],
+        ),
+        (&[BLUE], IGNORE, &[]),
+    ] {
+        let mut site = Site::new().await;
+        site.configure_views(&[BLUE], "", IGNORE);
+        assert_eq!(site.keys_of_run().await, [0; 0]);
+        site.configure_views(&[BLUE, GREEN], "", IGNORE);
+        let host = site.stall_omission(OBJECT).await;
+        site.sql(&["INSERT INTO data.green VALUES (8, 'h')"]).await;
+        host.kill_9().unwrap();
+        site.control.stall_stream(OBJECT, false).unwrap();
+        for command in ["check", "run --once"] {
+            let output = site.command(command, 1).await;
+            assert!(output.contains("was interrupted"), "{output}");
+        }
+        site.configure_views(views, "", sink);
+        assert_eq!(site.keys_of_run().await, expected);
+        site.configure_views(&[BLUE, GREEN], "", IGNORE);
+        assert_eq!(site.keys_of_run().await, [0; 0]);
+        site.sql(&["INSERT INTO data.green VALUES (9, 'i')"]).await;
+        assert_eq!(site.keys_of_run().await, [9]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
+async fn a_view_that_was_added_with_an_error_starts_once_it_is_mended() {
+    const DIVIDING: &str = "{ object = 'public.dividing', key = 'k' }";
+    let mut site = Site::new().await;
+    site.configure_views(&[BLUE], "", IGNORE);
+    assert_eq!(site.keys_of_run().await, [0; 0]);
+    site.sql(&[
+        "INSERT INTO data.green VALUES (0, 'z')",
+        "CREATE MATERIALIZED VIEW public.dividing AS SELECT k, v, 10 / k AS r FROM data.green",
+    ])
+    .await;
+    site.configure_views(&[BLUE, DIVIDING], "", IGNORE);
+    let output = site.command("run --once", 1).await;
+    assert!(output.contains("division by zero"), "{output}");
+    site.sql(&["DELETE FROM data.green WHERE k = 0"]).await;
+    assert_eq!(site.keys_of_run().await, [0; 0]);
+    site.sql(&["INSERT INTO data.green VALUES (8, 'h')"]).await;
+    assert_eq!(site.keys_of_run().await, [8]);
 }
