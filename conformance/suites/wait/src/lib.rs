@@ -163,7 +163,7 @@ mod tests {
                 break report.to_string();
             }
         };
-        let expected = "180s passed while waiting for a commit\nlast observed: Some(7)";
+        let expected = "420s passed while waiting for a commit\nlast observed: Some(7)";
         assert_eq!(report, expected);
     }
 
