@@ -235,7 +235,12 @@ pub enum CatalogError {
     /// history since the last commit.
     ReplacementLacksHistory(String),
     /// The omitted snapshot of an added view was interrupted, and cannot be read at the same timestamp again.
-    OmissionInterrupted(String),
+    OmissionInterrupted {
+        /// The full name of the object.
+        object: String,
+        /// Whether `serve` or Kubernetes runs the sink, where a run without the view does not forget it.
+        is_supervised: bool,
+    },
     /// The catalog lists no shard for the object. This is normal for a moment after its creation.
     NoStorage(String),
     /// The checkpoint says that the object can never change again, but the catalog reports that it

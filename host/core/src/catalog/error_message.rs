@@ -316,15 +316,20 @@ impl CatalogError {
                  once with both views, which loses nothing",
                 [assign("sink.snapshot", "\"send\"")],
             ),
-            Self::OmissionInterrupted(object) => Message::new(format!(
-                "the omitted snapshot of {object} was interrupted, and the view cannot be read as of \
-                 that time again, so omitting a later one would lose the changes in between"
-            ))
-            .advise_with(
-                "set {} for one run to send all of its rows, or run the sink once without the view \
-                 and then add it again to omit those changes",
-                [assign("sink.snapshot", "\"send\"")],
-            ),
+            Self::OmissionInterrupted { object, is_supervised } => {
+                let advice = if *is_supervised {
+                    "set {} until the sink has committed, to send all of its rows, or give the view \
+                     another `name` to omit those changes"
+                } else {
+                    "set {} for one run to send all of its rows. To omit those changes instead, run the \
+                     sink once without the views that you have added, and then add them again"
+                };
+                Message::new(format!(
+                    "the omitted snapshot of {object} was interrupted, and the view cannot be read as of \
+                     that time again, so omitting a later one would lose the changes in between"
+                ))
+                .advise_with(advice, [assign("sink.snapshot", "\"send\"")])
+            }
             Self::NoStorage(name) => {
                 Message::new(format!("the catalog lists no storage for {name} yet")).advise(SOON)
             }

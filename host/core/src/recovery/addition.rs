@@ -8,6 +8,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use super::Runner;
 use super::forecast::{Forecast, is_behind};
 use crate::catalog::{CatalogError, Change, Reconciled};
 use crate::checkpoint::{Checkpoint, ViewIdentity};
@@ -36,9 +37,15 @@ impl Forecast<'_> {
         if self.retains(view, read_at.saturating_add(1)) {
             return Ok(());
         }
-        Err(CatalogError::OmissionInterrupted(
-            self.objects[view].object.name(),
-        ))
+        Err(self.interrupted(view))
+    }
+
+    /// Returns the error for an omitted snapshot that cannot be repeated.
+    pub(crate) fn interrupted(&self, view: usize) -> CatalogError {
+        CatalogError::OmissionInterrupted {
+            object: self.objects[view].object.name(),
+            is_supervised: self.spec.runner == Runner::Supervisor,
+        }
     }
 
     /// Turns the [`Change::Added`] of the view at index `view` into [`Change::AddedWithoutSnapshot`] if

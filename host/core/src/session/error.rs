@@ -222,9 +222,8 @@ impl SessionError {
                 CatalogError::NoCluster { .. } => "unknown-cluster",
                 CatalogError::CheckpointAhead { .. } => "checkpoint-ahead",
                 CatalogError::StandsStill { .. } => "stands-still",
-                CatalogError::ReplacementLacksHistory(_) | CatalogError::OmissionInterrupted(_) => {
-                    "history-lost"
-                }
+                CatalogError::ReplacementLacksHistory(_)
+                | CatalogError::OmissionInterrupted { .. } => "history-lost",
                 CatalogError::BadName(_)
                 | CatalogError::Ambiguous { .. }
                 | CatalogError::NoStorage(_)

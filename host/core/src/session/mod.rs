@@ -393,6 +393,14 @@ impl Session {
     }
 
     fn fail(&mut self, error: SessionError) {
+        if matches!(
+            error,
+            SessionError::KeyViolation { .. }
+                | SessionError::DuplicateNotFound(_)
+                | SessionError::TimestampTooLarge { .. }
+        ) {
+            self.reader.abandon_omission();
+        }
         self.end(Outcome::Failed(error));
     }
 
@@ -425,6 +433,7 @@ impl Session {
         {
             self.finish();
         }
+        self.record_omission_if_due();
         if let Some(outcome) = &self.ending {
             let is_late = self.ends_by.is_some_and(|by| by <= self.cx.now);
             if self.awaits_sink() && is_late {
@@ -454,7 +463,6 @@ impl Session {
                 self.pump();
             }
         }
-        self.record_omission_if_due();
         self.rebuild_if_due();
         self.finish_if_caught_up();
         self.maintain_if_due();

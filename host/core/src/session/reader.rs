@@ -23,7 +23,7 @@ mod snapshot;
 mod start;
 mod stream;
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -122,7 +122,8 @@ pub(super) struct Reader {
     rebuild: Rebuild,
     /// The frontier at which the snapshots that are being read will commit, if they are omitted.
     omits_at: Option<Frontier>,
-    omission: omission::Progress,
+    /// The timestamp of each omitted snapshot that is being read.
+    omitted_at: BTreeMap<usize, Timestamp>,
     estimates: Estimates,
 }
 
@@ -148,7 +149,7 @@ impl Reader {
             loads: Loads::default(),
             rebuild: Rebuild::default(),
             omits_at: None,
-            omission: omission::Progress::default(),
+            omitted_at: BTreeMap::new(),
             estimates: Estimates::default(),
             spec,
             config,
@@ -158,7 +159,7 @@ impl Reader {
 
     pub(super) fn connect(&mut self, cx: &mut Context) {
         self.phase = Phase::Resolving(Resolving::Connecting);
-        self.omission.reading_at.clear();
+        self.interrupt_omission();
         // Discard the rows of an interrupted ledger rebuild, because the new lookup may resolve to
         // different objects.
         if std::mem::take(&mut self.rebuild.is_reading) {

@@ -93,7 +93,11 @@ impl Session {
             return Err(CatalogError::ReplacementLacksHistory(object).into());
         }
         // History can expire, so the views that need it come first.
-        if let Some((read_at, snapshots)) = by_time.pop_last() {
+        if let Some((read_at, mut snapshots)) = by_time.pop_last() {
+            // Reading a view later loses nothing in the past, and an error is then known to be its own.
+            if read_at.is_some() {
+                snapshots = snapshots.into_iter().take(1).collect();
+            }
             let views = self.writer.views();
             self.reader
                 .omit(snapshots, from, read_at, views, &mut self.cx);
@@ -101,16 +105,16 @@ impl Session {
         Ok(())
     }
 
-    /// Stores the timestamp of the omitted snapshots that are being read, unless the checkpoint has it.
+    /// Stores the timestamps of the omitted snapshots, unless the checkpoint has them. A session that is
+    /// ending does this too, so that an abandoned snapshot does not bind the next one.
     pub(super) fn record_omission_if_due(&mut self) {
-        if self.ending.is_none()
-            && self.writer.is_ready()
-            && let Err(error) = self
-                .writer
-                .record_omission(|view| self.reader.omitted_at(view), &mut self.cx)
-        {
+        if !self.writer.is_ready() {
+            return;
+        }
+        let omitted_at = |view| self.reader.omitted_at(view);
+        if let Err(error) = self.writer.record_omission(omitted_at, &mut self.cx) {
+            self.writer.stop();
             self.fail(error);
-            self.pump();
         }
     }
 

@@ -55,12 +55,12 @@ impl Reader {
             self.objects.get(view).map(|found| found.object.sql_name()),
         );
         if matches!(class, ErrorClass::HistoryLost | ErrorClass::StreamPoisoned)
-            && let Some(error) = self.unrepeatable_omission()
+            && let Some(outcome) = self.omission_unreadable(cx)
         {
-            return Outcome::Failed(error.into());
+            return outcome;
         }
-        if class == ErrorClass::StreamPoisoned {
-            self.omission.failed_after = Some(self.backlog.changes_read);
+        if matches!(class, ErrorClass::ResultTooLarge | ErrorClass::Fatal) {
+            self.abandon_omission();
         }
         let after_error = self.spec.preferred(Cause::ViewError);
         let is_retryable = match class {
@@ -79,10 +79,7 @@ impl Reader {
                 return self.wait_until_healthy(error, cx);
             }
             // No delivered view has lost anything, and the next attempt reads at the present.
-            ErrorClass::HistoryLost if let Some(from) = self.omits_at => {
-                self.expired.record_loss(view, from);
-                true
-            }
+            ErrorClass::HistoryLost if self.omits_at.is_some() => true,
             ErrorClass::HistoryLost if self.rereads_held(view) => {
                 // Views under a hold lose their history together, so recover all of them at once.
                 let before = self.expired.all();
@@ -124,6 +121,7 @@ impl Reader {
     /// resync or a snapshot, the view is reread until few enough duplicates remain, without using
     /// the retry budget. Otherwise the session fails.
     fn await_unique_keys(&mut self, view: usize, object: String, cx: &mut Context) -> Outcome {
+        self.abandon_omission();
         let recovery = self.after_history_loss(view);
         let may_reread = matches!(recovery, Recovery::Resync | Recovery::Snapshot)
             && self.config.on_key_violation != OnKeyViolation::Stall;
@@ -252,7 +250,6 @@ impl Reader {
         failure: SessionError,
         cx: &mut Context,
     ) -> Outcome {
-        self.keep_omission_time(&failure);
         self.disconnect(cx);
         let jitter = self.retries.entropy.unit();
         if !is_retryable {

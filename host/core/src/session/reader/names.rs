@@ -76,7 +76,13 @@ impl Reader {
     }
 
     pub(super) fn is_renamed(&self, names: &Names) -> bool {
-        let mut objects = self.objects.iter().flat_map(ResolvedObject::named);
+        // An omitted snapshot is not interrupted for another view, because a lookup follows it anyway.
+        let is_read =
+            |view: usize| self.omitted_at.is_empty() || self.omitted_at.contains_key(&view);
+        let views = self.objects.iter().enumerate();
+        let mut objects = views
+            .filter(|(view, _)| is_read(*view))
+            .flat_map(|(_, found)| found.named());
         objects.any(|object| names.get(&object.id) != Some(&object.full_name))
     }
 }

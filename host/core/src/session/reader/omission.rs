@@ -10,38 +10,24 @@
 //! A view that lacks the history is read at the present. Its rows are then dated just below the
 //! frontier, and the checkpoint records where its changes begin.
 //!
-//! The checkpoint records the timestamp as soon as the read begins. After a crash or a lost connection, the
-//! view is read at the same timestamp, or the sink stops. A read that fails on the view's own rows, such as
-//! a duplicated key, has not started the view, and is repeated at the present.
+//! The checkpoint records the timestamp as soon as the read begins. After any interruption, the view is read
+//! at the same timestamp, or the sink stops. A read that fails on the view's own rows, such as an error or a
+//! duplicated key, has not started the view, so it is abandoned and a later timestamp may be chosen.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::{Plan, Reader};
-use crate::catalog::CatalogError;
-use crate::classify::ErrorClass;
+use super::{Outcome, Plan, Reader};
+use crate::catalog::{CatalogError, Change};
 use crate::release::resume_as_of;
-use crate::session::{Context, SessionError};
+use crate::session::{Context, Notice};
 use crate::types::{Frontier, Timestamp, View};
 
-/// How far the read of omitted snapshots has come.
-#[derive(Debug, Default)]
-pub(super) struct Progress {
-    /// The timestamp of each snapshot that is being read.
-    pub(super) reading_at: BTreeMap<usize, Timestamp>,
-    /// The number of changes that had been read when a view last contained an error.
-    pub(super) failed_after: Option<u64>,
-}
-
 impl Reader {
-    /// Returns the timestamp that the checkpoint must record for the omitted snapshot of `view`. After an
-    /// error in a view, a new read counts only once rows have arrived.
+    /// Returns the timestamp that the checkpoint must record for the omitted snapshot of `view`.
     pub(in crate::session) fn omitted_at(&self, view: usize) -> Option<Timestamp> {
-        let is_healthy = self.omission.failed_after != Some(self.backlog.changes_read);
-        match self.expired.interrupted_at.get(&view) {
-            None if is_healthy => self.omission.reading_at.get(&view).copied(),
-            interrupted_at => interrupted_at.copied(),
-        }
+        let interrupted_at = self.expired.interrupted_at.get(&view);
+        interrupted_at.or(self.omitted_at.get(&view)).copied()
     }
 
     /// Returns the timestamp for the omitted snapshot of `view`, or `None` for the present. `from` is the
@@ -60,30 +46,35 @@ impl Reader {
         Ok(has_history.then(|| resume_as_of(from)))
     }
 
-    /// Binds the omitted snapshots that are being read to their timestamp, if `error` is a lost connection.
-    pub(super) fn keep_omission_time(&mut self, error: &SessionError) {
-        let is_interruption = matches!(
-            error,
-            SessionError::Unreachable(_)
-                | SessionError::Server {
-                    class: ErrorClass::Transient,
-                    ..
-                }
-        );
-        if is_interruption {
-            self.expired
-                .interrupted_at
-                .extend(&self.omission.reading_at);
-        }
+    /// Binds the omitted snapshots that were being read to their timestamp.
+    pub(super) fn interrupt_omission(&mut self) {
+        self.expired.interrupted_at.append(&mut self.omitted_at);
     }
 
-    /// Returns the error for a repeated omitted snapshot whose timestamp cannot be read, if one is running.
-    pub(super) fn unrepeatable_omission(&self) -> Option<CatalogError> {
-        let is_repeated = |view: &&usize| self.expired.interrupted_at.contains_key(*view);
-        let view = self.omission.reading_at.keys().find(is_repeated)?;
-        Some(CatalogError::OmissionInterrupted(
-            self.objects[*view].object.name(),
-        ))
+    /// Ends the omitted snapshots that were being read, without binding them to their timestamp.
+    pub(in crate::session) fn abandon_omission(&mut self) {
+        self.omitted_at.clear();
+    }
+
+    /// Handles omitted snapshots whose timestamp has expired or has an error. Returns `None` if they were
+    /// read at the present, so that the error needs its usual handling.
+    pub(super) fn omission_unreadable(&mut self, cx: &mut Context) -> Option<Outcome> {
+        let from = self.omits_at?;
+        // A view that is read in the past is read alone.
+        let (view, _) = self.omitted_at.pop_first()?;
+        self.abandon_omission();
+        if self.expired.interrupted_at.contains_key(&view) {
+            return Some(Outcome::Failed(self.forecast().interrupted(view).into()));
+        }
+        if !self.forecast().retains(view, from) || !self.expired.record_loss(view, from) {
+            return None;
+        }
+        cx.tell(Notice::ObjectChanged {
+            object: self.objects[view].object.name(),
+            change: Change::AddedWithoutSnapshot { has_history: false },
+        });
+        self.look_up_again(cx);
+        Some(Outcome::Nothing)
     }
 
     /// Starts the `snapshots` at `read_at`, or at the present, for a commit at `from`.
@@ -98,6 +89,9 @@ impl Reader {
         self.views = views;
         self.backlog.lower = Some(from);
         self.omits_at = Some(from);
+        if let Some(read_at) = read_at {
+            self.omitted_at = snapshots.iter().map(|view| (*view, read_at)).collect();
+        }
         let plan = Plan {
             from: Some(from),
             snapshots,
@@ -121,10 +115,6 @@ impl Reader {
     /// Starts again with all views, if the batch that was just taken has omitted snapshots.
     pub(super) fn end_omission(&mut self, cx: &mut Context) {
         if self.omits_at.take().is_some() {
-            // The timestamp stays binding in case the batch does not commit.
-            self.expired
-                .interrupted_at
-                .extend(&self.omission.reading_at);
             self.backlog.clear(cx);
             self.look_up_again(cx);
         }

@@ -262,7 +262,16 @@ impl Reader {
             SourceError::Temporary(error) => error,
             other => return self.failed(0, other, cx),
         };
-        self.keep_omission_time(&error);
+        let is_interruption = matches!(
+            error,
+            SessionError::Server {
+                class: ErrorClass::Transient | ErrorClass::HistoryLost,
+                ..
+            }
+        );
+        if !is_interruption {
+            self.abandon_omission();
+        }
         if let SessionError::Server {
             class: ErrorClass::Fatal,
             error,

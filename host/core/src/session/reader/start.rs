@@ -98,7 +98,16 @@ impl Reader {
             // Discard the changes that earlier subscriptions have buffered. The new subscriptions
             // begin at `plan.from` and send those changes again.
             self.drop_held(cx);
-            self.side.hold(&self.objects, cx);
+            if self.omits_at.is_some() {
+                // An error in another view must not delay the start of these.
+                let omitted = plan
+                    .snapshots
+                    .iter()
+                    .map(|view| self.objects[*view].clone());
+                self.side.hold(&Vec::from_iter(omitted), cx);
+            } else {
+                self.side.hold(&self.objects, cx);
+            }
             self.phase = Phase::Holding(plan);
         }
     }
@@ -267,7 +276,7 @@ impl Reader {
         if let Some((from, as_of)) = self.omits_at.zip(as_of) {
             self.isolate_snapshots(plan, from, as_of);
             let read_at = read_at.unwrap_or(as_of);
-            self.omission.reading_at = plan.snapshots.iter().map(|view| (*view, read_at)).collect();
+            self.omitted_at = plan.snapshots.iter().map(|view| (*view, read_at)).collect();
         }
         if plan.is_streamed
             && let Some((read_at, as_of)) = read_at.zip(as_of)

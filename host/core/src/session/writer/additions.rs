@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Writer;
+use crate::checkpoint::ViewIdentity;
+use crate::recovery::Runner;
 use crate::session::{Context, SessionError};
 use crate::types::{Frontier, Timestamp};
 
@@ -51,6 +53,14 @@ impl Writer {
         } else {
             Ok(())
         }
+    }
+
+    /// Returns whether a checkpoint that has the views `listed` keeps the timestamp of the omitted snapshot
+    /// of the view `name`. A user can drop it with a run that lacks the view. A supervisor cannot, because
+    /// it falls back to such a configuration by itself.
+    pub(super) fn awaits_omission(&self, name: &str, listed: &[ViewIdentity]) -> bool {
+        let is_among = |views: &[ViewIdentity]| views.iter().any(|view| view.name == name);
+        !is_among(listed) && (is_among(&self.identities) || self.spec.runner == Runner::Supervisor)
     }
 
     /// Records where the changes of `views` begin after their snapshots, if not at the batch's end.

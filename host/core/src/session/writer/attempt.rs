@@ -263,10 +263,9 @@ impl Writer {
         if lists_all_views {
             annotations.replaced.clear();
         }
-        let has_view =
-            |views: &[ViewIdentity], name: &str| views.iter().any(|view| view.name == name);
-        (annotations.omitted_at)
-            .retain(|name, _| has_view(&self.identities, name) && !has_view(identities, name));
+        annotations
+            .omitted_at
+            .retain(|name, _| self.awaits_omission(name, identities));
         (annotations.starts).retain(|_, start| Some(*start) > in_flight.next.frontier);
         if !in_flight.info.snapshot_of.is_empty() {
             annotations.load = None;

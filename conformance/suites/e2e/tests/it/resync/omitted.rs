@@ -1,5 +1,7 @@
 //! With `snapshot = "ignore"`, an added view loses no change that follows its omitted snapshot.
 
+use std::fs;
+
 use e2e::{Host, PATIENCE};
 
 use super::Site;
@@ -274,4 +276,116 @@ async fn a_view_that_was_added_with_an_error_starts_once_it_is_mended() {
     assert_eq!(site.keys_of_run().await, [0; 0]);
     site.sql(&["INSERT INTO data.green VALUES (8, 'h')"]).await;
     assert_eq!(site.keys_of_run().await, [8]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
+async fn the_replacement_of_another_view_does_not_interrupt_an_omitted_snapshot() {
+    const OBJECT: &str = "materialize.data.green";
+    let mut site = Site::new().await;
+    site.configure_views(&[ORDERS], "", IGNORE);
+    assert_eq!(site.keys_of_run().await, [0; 0]);
+    site.configure_views(&[ORDERS, GREEN], "", IGNORE);
+    let mut host = site.stall_omission(OBJECT).await;
+    site.sql(&["INSERT INTO data.green VALUES (8, 'h')"]).await;
+    site.recreate("AS SELECT k, v FROM data.blue").await;
+    // A command takes longer than the worker needs to see the new name.
+    site.command("checkpoint export", 0).await;
+    site.control.stall_stream(OBJECT, false).unwrap();
+    host.until("the new row", async |_| {
+        !e2e::deliveries(&site.receiver).unwrap().is_empty()
+    })
+    .await;
+    host.terminate().unwrap();
+    host.end(PATIENCE).await.unwrap();
+    assert_eq!(site.keys_of_run().await, [8]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
+async fn a_view_whose_history_has_an_error_starts_at_the_present() {
+    let mut site = Site::with_stock_flags(false).await;
+    site.sql(&[
+        "INSERT INTO data.green VALUES (0, 'z')",
+        "CREATE MATERIALIZED VIEW public.orders_v2 WITH (RETAIN HISTORY FOR '1h') \
+         AS SELECT k, v, 10 / k AS r FROM data.green",
+    ])
+    .await;
+    site.configure_views(&[BLUE], "", IGNORE);
+    assert_eq!(site.keys_of_run().await, [0; 0]);
+    site.sql(&["DELETE FROM data.green WHERE k = 0"]).await;
+    site.configure_views(&[BLUE, RETAINED], "", IGNORE);
+    let output = site.command("run --once", 0).await;
+    assert!(output.contains("the changes that follow it"), "{output}");
+    site.sql(&["INSERT INTO data.green VALUES (8, 'h')"]).await;
+    assert_eq!(site.keys_of_run().await, [8]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
+async fn a_view_that_was_added_with_a_duplicated_key_starts_once_it_is_mended() {
+    const STOP: &str = ", on_key_violation = 'stop'";
+    let mut site = Site::new().await;
+    site.configure_views(&[BLUE], STOP, IGNORE);
+    assert_eq!(site.keys_of_run().await, [0; 0]);
+    site.sql(&["INSERT INTO data.green VALUES (6, 'twin')"])
+        .await;
+    site.configure_views(&[BLUE, GREEN], STOP, IGNORE);
+    site.command("run --once", 3).await;
+    site.sql(&["DELETE FROM data.green WHERE v = 'twin'"]).await;
+    assert_eq!(site.keys_of_run().await, [0; 0]);
+    site.sql(&["INSERT INTO data.green VALUES (8, 'h')"]).await;
+    assert_eq!(site.keys_of_run().await, [8]);
+}
+
+/// `serve` falls back to the previous version by itself, so that is no consent to lose the changes.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
+async fn serve_remembers_an_interrupted_snapshot_while_it_runs_without_the_view() {
+    const OBJECT: &str = "materialize.data.green";
+    const RENAMED: &str = "{ object = 'data.green', key = 'k', name = 'other' }";
+    let site = Site::new().await;
+    let url = site.receiver.url();
+    let write = |path: &str, text: &str| {
+        let path = site.directory.join(path);
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(path, text).unwrap();
+    };
+    let tenant = format!(
+        "objects = ['materialize.data.*']\nmaterialize.url = '{}'\ngrants.http = ['{url}']",
+        site.world.url()
+    );
+    write("c/tenants/t.toml", &tenant);
+    let serve = |views: &[&str]| {
+        let views = views.join(", ").replace("'data.", "'materialize.data.");
+        let sink = format!(
+            "component.file = 'webhook'\nsource.views = [{views}]\n[sink]\nurl = '{url}/hook'\n{IGNORE}"
+        );
+        write("c/sinks/t/s.toml", &sink);
+        site.start("serve --config-dir c")
+    };
+    let serve_until = async |views: &[&str], line: &str| {
+        let mut host = serve(views);
+        host.until_logged(line).await;
+        host.terminate().unwrap();
+        host.end(PATIENCE).await.unwrap();
+    };
+    serve_until(&[BLUE], "caught up").await;
+
+    site.control.stall_stream(OBJECT, true).unwrap();
+    let mut host = serve(&[BLUE, GREEN]);
+    let checkpoint = site.directory.join("c/state/t/s/checkpoint");
+    host.until("the timestamp of the snapshot", async |_| {
+        fs::read_to_string(&checkpoint)
+            .unwrap()
+            .contains("omitted_at")
+    })
+    .await;
+    host.kill_9().unwrap();
+    site.control.stall_stream(OBJECT, false).unwrap();
+
+    serve_until(&[BLUE], "caught up").await;
+    serve_until(&[BLUE, GREEN], "give the view another `name`").await;
+    serve_until(&[BLUE, RENAMED], "caught up").await;
+    assert!(site.receiver.received().is_empty());
 }
