@@ -238,6 +238,8 @@ pub enum CatalogError {
     OmissionInterrupted {
         /// The full name of the object.
         object: String,
+        /// Whether the cause is an error in the view, at or after that timestamp.
+        has_error: bool,
         /// Whether `serve` or Kubernetes runs the sink, where a run without the view does not forget it.
         is_supervised: bool,
     },

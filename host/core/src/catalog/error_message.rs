@@ -316,17 +316,22 @@ impl CatalogError {
                  once with both views, which loses nothing",
                 [assign("sink.snapshot", "\"send\"")],
             ),
-            Self::OmissionInterrupted { object, is_supervised } => {
+            Self::OmissionInterrupted { object, has_error, is_supervised } => {
+                let cause = if *has_error {
+                    " by an error that the view has or had since that time"
+                } else {
+                    ", and the view cannot be read as of that time again"
+                };
                 let advice = if *is_supervised {
                     "set {} until the sink has committed, to send all of its rows, or give the view \
-                     another `name` to omit those changes"
+                     another `name` to omit those changes. Its events then have that name"
                 } else {
                     "set {} for one run to send all of its rows. To omit those changes instead, run the \
                      sink once without the views that you have added, and then add them again"
                 };
                 Message::new(format!(
-                    "the omitted snapshot of {object} was interrupted, and the view cannot be read as of \
-                     that time again, so omitting a later one would lose the changes in between"
+                    "the omitted snapshot of {object} was interrupted{cause}, so omitting a later one \
+                     would lose the changes in between"
                 ))
                 .advise_with(advice, [assign("sink.snapshot", "\"send\"")])
             }

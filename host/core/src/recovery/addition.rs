@@ -37,13 +37,14 @@ impl Forecast<'_> {
         if self.retains(view, read_at.saturating_add(1)) {
             return Ok(());
         }
-        Err(self.interrupted(view))
+        Err(self.interrupted(view, false))
     }
 
     /// Returns the error for an omitted snapshot that cannot be repeated.
-    pub(crate) fn interrupted(&self, view: usize) -> CatalogError {
+    pub(crate) fn interrupted(&self, view: usize, has_error: bool) -> CatalogError {
         CatalogError::OmissionInterrupted {
             object: self.objects[view].object.name(),
+            has_error,
             is_supervised: self.spec.runner == Runner::Supervisor,
         }
     }

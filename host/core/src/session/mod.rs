@@ -393,13 +393,8 @@ impl Session {
     }
 
     fn fail(&mut self, error: SessionError) {
-        if matches!(
-            error,
-            SessionError::KeyViolation { .. }
-                | SessionError::DuplicateNotFound(_)
-                | SessionError::TimestampTooLarge { .. }
-        ) {
-            self.reader.abandon_omission();
+        if let SessionError::KeyViolation { time, .. } = error {
+            self.reader.abandon_omission_with_duplicate(time);
         }
         self.end(Outcome::Failed(error));
     }

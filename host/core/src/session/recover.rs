@@ -92,8 +92,8 @@ impl Session {
             let object = self.reader.objects()[*view].object.name();
             return Err(CatalogError::ReplacementLacksHistory(object).into());
         }
-        // History can expire, so the views that need it come first.
-        if let Some((read_at, mut snapshots)) = by_time.pop_last() {
+        // The views without history come first, because they start only when they are read.
+        if let Some((read_at, mut snapshots)) = by_time.pop_first() {
             // Reading a view later loses nothing in the past, and an error is then known to be its own.
             if read_at.is_some() {
                 snapshots = snapshots.into_iter().take(1).collect();

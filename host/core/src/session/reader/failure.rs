@@ -55,9 +55,9 @@ impl Reader {
             self.objects.get(view).map(|found| found.object.sql_name()),
         );
         if matches!(class, ErrorClass::HistoryLost | ErrorClass::StreamPoisoned)
-            && let Some(outcome) = self.omission_unreadable(cx)
+            && let Some(error) = self.unreadable_omission(view, class == ErrorClass::StreamPoisoned)
         {
-            return outcome;
+            return Outcome::Failed(error.into());
         }
         if matches!(class, ErrorClass::ResultTooLarge | ErrorClass::Fatal) {
             self.abandon_omission();
@@ -78,7 +78,7 @@ impl Reader {
                 }
                 return self.wait_until_healthy(error, cx);
             }
-            // No delivered view has lost anything, and the next attempt reads at the present.
+            // The omitted snapshot has not begun, and no delivered view has lost anything.
             ErrorClass::HistoryLost if self.omits_at.is_some() => true,
             ErrorClass::HistoryLost if self.rereads_held(view) => {
                 // Views under a hold lose their history together, so recover all of them at once.
@@ -121,7 +121,6 @@ impl Reader {
     /// resync or a snapshot, the view is reread until few enough duplicates remain, without using
     /// the retry budget. Otherwise the session fails.
     fn await_unique_keys(&mut self, view: usize, object: String, cx: &mut Context) -> Outcome {
-        self.abandon_omission();
         let recovery = self.after_history_loss(view);
         let may_reread = matches!(recovery, Recovery::Resync | Recovery::Snapshot)
             && self.config.on_key_violation != OnKeyViolation::Stall;

@@ -11,16 +11,16 @@
 //! frontier, and the checkpoint records where its changes begin.
 //!
 //! The checkpoint records the timestamp as soon as the read begins. After any interruption, the view is read
-//! at the same timestamp, or the sink stops. A read that fails on the view's own rows, such as an error or a
-//! duplicated key, has not started the view, so it is abandoned and a later timestamp may be chosen.
+//! at the same timestamp, or the sink stops. Only a read that could never have succeeded is abandoned,
+//! because it has not started the view.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::{Outcome, Plan, Reader};
-use crate::catalog::{CatalogError, Change};
+use super::{Plan, Reader};
+use crate::catalog::CatalogError;
 use crate::release::resume_as_of;
-use crate::session::{Context, Notice};
+use crate::session::Context;
 use crate::types::{Frontier, Timestamp, View};
 
 impl Reader {
@@ -41,8 +41,7 @@ impl Reader {
             self.forecast().check_repeatable(view, read_at)?;
             return Ok(Some(read_at));
         }
-        let has_history =
-            self.forecast().retains(view, from) && !self.expired.lost_at(from).contains(&view);
+        let has_history = self.forecast().retains(view, from);
         Ok(has_history.then(|| resume_as_of(from)))
     }
 
@@ -52,29 +51,29 @@ impl Reader {
     }
 
     /// Ends the omitted snapshots that were being read, without binding them to their timestamp.
-    pub(in crate::session) fn abandon_omission(&mut self) {
+    pub(super) fn abandon_omission(&mut self) {
         self.omitted_at.clear();
     }
 
-    /// Handles omitted snapshots whose timestamp has expired or has an error. Returns `None` if they were
-    /// read at the present, so that the error needs its usual handling.
-    pub(super) fn omission_unreadable(&mut self, cx: &mut Context) -> Option<Outcome> {
-        let from = self.omits_at?;
-        // A view that is read in the past is read alone.
-        let (view, _) = self.omitted_at.pop_first()?;
-        self.abandon_omission();
-        if self.expired.interrupted_at.contains_key(&view) {
-            return Some(Outcome::Failed(self.forecast().interrupted(view).into()));
+    /// Abandons an omitted snapshot that already had the key that was duplicated at `time`. The snapshots of
+    /// several views stay bound, because the others have started.
+    pub(in crate::session) fn abandon_omission_with_duplicate(&mut self, time: Timestamp) {
+        if self.omitted_at.len() == 1 {
+            self.omitted_at.retain(|_, read_at| *read_at < time);
         }
-        if !self.forecast().retains(view, from) || !self.expired.record_loss(view, from) {
-            return None;
-        }
-        cx.tell(Notice::ObjectChanged {
-            object: self.objects[view].object.name(),
-            change: Change::AddedWithoutSnapshot { has_history: false },
-        });
-        self.look_up_again(cx);
-        Some(Outcome::Nothing)
+    }
+
+    /// Returns the error for omitted snapshots that cannot be finished, because the history of `view` has
+    /// expired or has an error. Returns `None` if none is being read.
+    pub(super) fn unreadable_omission(&self, view: usize, has_error: bool) -> Option<CatalogError> {
+        // A streamed snapshot does not know which of its views has failed.
+        let first = *self.omitted_at.keys().next()?;
+        let view = if self.omitted_at.contains_key(&view) {
+            view
+        } else {
+            first
+        };
+        Some(self.forecast().interrupted(view, has_error))
     }
 
     /// Starts the `snapshots` at `read_at`, or at the present, for a commit at `from`.

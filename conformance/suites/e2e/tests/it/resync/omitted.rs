@@ -303,7 +303,7 @@ async fn the_replacement_of_another_view_does_not_interrupt_an_omitted_snapshot(
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long-running"]
-async fn a_view_whose_history_has_an_error_starts_at_the_present() {
+async fn a_view_whose_history_has_an_error_stops_until_it_is_added_again() {
     let mut site = Site::with_stock_flags(false).await;
     site.sql(&[
         "INSERT INTO data.green VALUES (0, 'z')",
@@ -315,8 +315,12 @@ async fn a_view_whose_history_has_an_error_starts_at_the_present() {
     assert_eq!(site.keys_of_run().await, [0; 0]);
     site.sql(&["DELETE FROM data.green WHERE k = 0"]).await;
     site.configure_views(&[BLUE, RETAINED], "", IGNORE);
-    let output = site.command("run --once", 0).await;
-    assert!(output.contains("the changes that follow it"), "{output}");
+    let output = site.command("run --once", 1).await;
+    assert!(output.contains("interrupted by an error"), "{output}");
+    for views in [&[BLUE][..], &[BLUE, RETAINED]] {
+        site.configure_views(views, "", IGNORE);
+        assert_eq!(site.keys_of_run().await, [0; 0]);
+    }
     site.sql(&["INSERT INTO data.green VALUES (8, 'h')"]).await;
     assert_eq!(site.keys_of_run().await, [8]);
 }
@@ -388,4 +392,52 @@ async fn serve_remembers_an_interrupted_snapshot_while_it_runs_without_the_view(
     serve_until(&[BLUE, GREEN], "give the view another `name`").await;
     serve_until(&[BLUE, RENAMED], "caught up").await;
     assert!(site.receiver.received().is_empty());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
+async fn a_fault_that_arises_during_an_omitted_snapshot_loses_no_earlier_change_silently() {
+    const OBJECT: &str = "materialize.public.dividing";
+    const DIVIDING: &str = "{ object = 'public.dividing', key = 'k' }";
+    const STOP: &str = ", on_key_violation = 'stop'";
+    for key in [0, 6] {
+        let mut site = Site::new().await;
+        site.sql(&[
+            "CREATE MATERIALIZED VIEW public.dividing AS SELECT k, v, 10 / k AS r FROM data.green",
+        ])
+        .await;
+        site.configure_views(&[BLUE], STOP, IGNORE);
+        assert_eq!(site.keys_of_run().await, [0; 0]);
+        site.configure_views(&[BLUE, DIVIDING], STOP, IGNORE);
+        let host = site.stall_omission(OBJECT).await;
+        let fault = format!("INSERT INTO data.green VALUES ({key}, 'fault')");
+        site.sql(&["INSERT INTO data.green VALUES (8, 'h')", &fault])
+            .await;
+        site.control.stall_stream(OBJECT, false).unwrap();
+        let ended = host.end(PATIENCE).await.unwrap();
+        assert_ne!(ended.code, Some(0), "{}", ended.output);
+        site.sql(&["DELETE FROM data.green WHERE v = 'fault'"])
+            .await;
+        let output = site.command("run --once", 1).await;
+        assert!(output.contains("was interrupted"), "{output}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
+async fn a_view_without_history_does_not_wait_for_the_snapshot_of_one_that_has_it() {
+    const OBJECT: &str = "materialize.public.orders_v2";
+    let mut site = Site::with_stock_flags(false).await;
+    site.retain("data.blue").await;
+    site.configure_views(&[ORDERS], "", IGNORE);
+    assert_eq!(site.keys_of_run().await, [0; 0]);
+    site.configure_views(&[ORDERS, RETAINED, GREEN], "", IGNORE);
+    site.control.stall_stream(OBJECT, true).unwrap();
+    let mut host = site.start("run");
+    host.until_logged("with a snapshot sink_id=s object=materialize.public.orders_v2")
+        .await;
+    site.sql(&["INSERT INTO data.green VALUES (8, 'h')"]).await;
+    host.kill_9().unwrap();
+    site.control.stall_stream(OBJECT, false).unwrap();
+    assert_eq!(site.keys_of_run().await, [8]);
 }
