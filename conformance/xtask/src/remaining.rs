@@ -18,7 +18,7 @@ const LONGEST: &str = "end_to_end";
 const SLICES: usize = 11;
 
 /// Runs the tests, and returns how many ignored ones were left out because the deadline had passed.
-/// One slice of them runs in any case.
+/// The first slice of ignored tests runs whatever the deadline.
 pub fn run(share: &Share, deadline: Option<Instant>) -> Result<usize> {
     let mut doctests = cargo_test::prepared(share)?;
     let root = process::root()?;
@@ -84,7 +84,7 @@ struct Slice {
     ignored_tests: usize,
 }
 
-/// What a lane has done.
+/// The results of the test programs that one lane has run.
 #[derive(Default)]
 struct Outcome {
     runs: Vec<Run>,

@@ -238,8 +238,8 @@ pub enum CatalogError {
     OmissionInterrupted {
         /// The full name of the object.
         object: String,
-        /// Whether the cause is an error in the view, at or after that timestamp.
-        has_error: bool,
+        /// The error that the view has at or after that timestamp, if that is the cause.
+        view_error: Option<Box<ServerError>>,
         /// Whether `serve` or Kubernetes runs the sink, where a run without the view does not forget it.
         is_supervised: bool,
     },

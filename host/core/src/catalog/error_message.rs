@@ -316,24 +316,28 @@ impl CatalogError {
                  once with both views, which loses nothing",
                 [assign("sink.snapshot", "\"send\"")],
             ),
-            Self::OmissionInterrupted { object, has_error, is_supervised } => {
-                let cause = if *has_error {
-                    " by an error that the view has or had since that time"
-                } else {
-                    ", and the view cannot be read as of that time again"
+            Self::OmissionInterrupted { object, view_error, is_supervised } => {
+                let (cause, condition) = match view_error {
+                    Some(error) => (
+                        format!(" by an error of the view ({})", error.to_message("").without_remedy()),
+                        "once the view has no error, ",
+                    ),
+                    None => (", and the view cannot be read as of that time again".into(), ""),
                 };
                 let advice = if *is_supervised {
-                    "set {} until the sink has committed, to send all of its rows, or give the view \
-                     another `name` to omit those changes. Its events then have that name"
+                    "{}set {} until the sink has committed, to send the view's current rows, or give \
+                     the view another `name` to omit those changes. Its events then have that name. \
+                     Either way, a row that was deleted in between gets no event"
                 } else {
-                    "set {} for one run to send all of its rows. To omit those changes instead, run the \
-                     sink once without the views that you have added, and then add them again"
+                    "{}set {} for one run to send the view's current rows. To omit those changes \
+                     instead, run the sink once without this view but with all others, and then add \
+                     it again. Either way, a row that was deleted in between gets no event"
                 };
                 Message::new(format!(
-                    "the omitted snapshot of {object} was interrupted{cause}, so omitting a later one \
-                     would lose the changes in between"
+                    "the omitted snapshot of {object} was interrupted{cause}. Omitting a later \
+                     snapshot would lose the changes in between"
                 ))
-                .advise_with(advice, [assign("sink.snapshot", "\"send\"")])
+                .advise_with(advice, [text(condition), assign("sink.snapshot", "\"send\"")])
             }
             Self::NoStorage(name) => {
                 Message::new(format!("the catalog lists no storage for {name} yet")).advise(SOON)

@@ -13,6 +13,7 @@ use super::forecast::{Forecast, is_behind};
 use crate::catalog::{CatalogError, Change, Reconciled};
 use crate::checkpoint::{Checkpoint, ViewIdentity};
 use crate::release::resume_as_of;
+use crate::server_error::ServerError;
 use crate::types::{Frontier, Timestamp};
 
 /// The history that Materialize keeps without `RETAIN HISTORY`. It expires before it can be read.
@@ -37,14 +38,14 @@ impl Forecast<'_> {
         if self.retains(view, read_at.saturating_add(1)) {
             return Ok(());
         }
-        Err(self.interrupted(view, false))
+        Err(self.interrupted(view, None))
     }
 
     /// Returns the error for an omitted snapshot that cannot be repeated.
-    pub(crate) fn interrupted(&self, view: usize, has_error: bool) -> CatalogError {
+    pub(crate) fn interrupted(&self, view: usize, view_error: Option<Box<ServerError>>) -> CatalogError {
         CatalogError::OmissionInterrupted {
             object: self.objects[view].object.name(),
-            has_error,
+            view_error,
             is_supervised: self.spec.runner == Runner::Supervisor,
         }
     }

@@ -16,6 +16,8 @@ pub(in crate::session) struct Backlog {
     /// writer, or else the committed frontier.
     pub(in crate::session) lower: Option<Frontier>,
     pub(in crate::session) changes_read: u64,
+    /// Whether the subscriptions that were started last have returned a change.
+    pub(super) has_read_changes: bool,
     /// The timestamp of the last key violation. It is tracked separately because the violating row
     /// may have been withheld from the backlog.
     pub(super) withheld_at: Option<Timestamp>,
@@ -29,6 +31,11 @@ impl Backlog {
 
     pub(super) fn spilled_bytes(&self) -> u64 {
         self.spilled.values().map(|(_, bytes)| bytes).sum()
+    }
+
+    pub(super) fn count_changes(&mut self, changes: u64) {
+        self.changes_read += changes;
+        self.has_read_changes |= changes > 0;
     }
 
     /// Returns whether any subscription has been started.
@@ -73,6 +80,7 @@ impl Backlog {
         end: Frontier,
         cx: &mut Context,
     ) {
+        self.has_read_changes = false;
         let is_new = self.held.len() != starts.len();
         if is_new {
             self.held = views

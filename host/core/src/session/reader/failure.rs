@@ -54,14 +54,10 @@ impl Reader {
             &mut error,
             self.objects.get(view).map(|found| found.object.sql_name()),
         );
-        if matches!(class, ErrorClass::HistoryLost | ErrorClass::StreamPoisoned)
-            && let Some(error) = self.unreadable_omission(view, class == ErrorClass::StreamPoisoned)
-        {
+        if let Some(error) = self.unreadable_omission(view, class, &error) {
             return Outcome::Failed(error.into());
         }
-        if matches!(class, ErrorClass::ResultTooLarge | ErrorClass::Fatal) {
-            self.abandon_omission();
-        }
+        self.abandon_refused_omission(class, &error);
         let after_error = self.spec.preferred(Cause::ViewError);
         let is_retryable = match class {
             ErrorClass::StreamPoisoned if after_error != Recovery::Stop => {

@@ -19,7 +19,9 @@ use std::sync::Arc;
 
 use super::{Plan, Reader};
 use crate::catalog::CatalogError;
+use crate::classify::{ErrorClass, is_dropped_id, is_login_failure, is_permanent};
 use crate::release::resume_as_of;
+use crate::server_error::ServerError;
 use crate::session::Context;
 use crate::types::{Frontier, Timestamp, View};
 
@@ -50,9 +52,19 @@ impl Reader {
         self.expired.interrupted_at.append(&mut self.omitted_at);
     }
 
-    /// Ends the omitted snapshots that were being read, without binding them to their timestamp.
-    pub(super) fn abandon_omission(&mut self) {
-        self.omitted_at.clear();
+    /// Ends the omitted snapshots that were being read without binding them to their timestamp, if the
+    /// server has refused the read before its first row.
+    pub(super) fn abandon_refused_omission(&mut self, class: ErrorClass, error: &ServerError) {
+        let is_refusal = match class {
+            ErrorClass::ResultTooLarge => true,
+            ErrorClass::Fatal => {
+                is_permanent(error) && !is_dropped_id(error) && !is_login_failure(error)
+            }
+            _ => false,
+        };
+        if is_refusal && !self.backlog.has_read_changes {
+            self.omitted_at.clear();
+        }
     }
 
     /// Abandons an omitted snapshot that already had the key that was duplicated at `time`. The snapshots of
@@ -64,8 +76,18 @@ impl Reader {
     }
 
     /// Returns the error for omitted snapshots that cannot be finished, because the history of `view` has
-    /// expired or has an error. Returns `None` if none is being read.
-    pub(super) fn unreadable_omission(&self, view: usize, has_error: bool) -> Option<CatalogError> {
+    /// expired or has an error. Returns `None` for any other `error`, or if none is being read.
+    pub(super) fn unreadable_omission(
+        &self,
+        view: usize,
+        class: ErrorClass,
+        error: &ServerError,
+    ) -> Option<CatalogError> {
+        let view_error = match class {
+            ErrorClass::HistoryLost => None,
+            ErrorClass::StreamPoisoned => Some(Box::new(error.clone())),
+            _ => return None,
+        };
         // A streamed snapshot does not know which of its views has failed.
         let first = *self.omitted_at.keys().next()?;
         let view = if self.omitted_at.contains_key(&view) {
@@ -73,7 +95,7 @@ impl Reader {
         } else {
             first
         };
-        Some(self.forecast().interrupted(view, has_error))
+        Some(self.forecast().interrupted(view, view_error))
     }
 
     /// Starts the `snapshots` at `read_at`, or at the present, for a commit at `from`.

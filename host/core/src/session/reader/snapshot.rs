@@ -187,10 +187,12 @@ impl Reader {
             marks_violations: self.spec.marks_key_violations,
             // Count the rows in a separate pass first, because an unexpected duplicate would
             // restart the snapshot. Do so if duplicates are likely, as under the diff envelope.
-            // Also do so if a restart would be harmful, as when sent events cannot be retracted.
+            // Also do so if a restart would be harmful: sent events cannot be retracted, and an
+            // omitted snapshot is bound to its timestamp.
             counts_first: self.loads.has_duplicates
                 || (self.config.envelope == Envelope::Diff && !self.spec.restarts_snapshots)
-                || self.config.guarantee == Guarantee::AtLeastOnce,
+                || self.config.guarantee == Guarantee::AtLeastOnce
+                || self.omits_at.is_some(),
         };
         // Give each load its own range of segment ids, distinct from the backlog's ids and from
         // earlier loads whose spill files may not be deleted yet.
@@ -262,15 +264,8 @@ impl Reader {
             SourceError::Temporary(error) => error,
             other => return self.failed(0, other, cx),
         };
-        let is_interruption = matches!(
-            error,
-            SessionError::Server {
-                class: ErrorClass::Transient | ErrorClass::HistoryLost,
-                ..
-            }
-        );
-        if !is_interruption {
-            self.abandon_omission();
+        if let SessionError::Server { class, error } = &error {
+            self.abandon_refused_omission(*class, error);
         }
         if let SessionError::Server {
             class: ErrorClass::Fatal,

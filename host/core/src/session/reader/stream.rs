@@ -186,7 +186,7 @@ impl Reader {
         if connection == self.spec.connections(&self.config) {
             let load = self.loads.current.as_mut();
             match load.map_or(Ok(0), |load| load.handle_rows(names, rows, cx)) {
-                Ok(changes) => self.backlog.changes_read += changes,
+                Ok(changes) => self.backlog.count_changes(changes),
                 Err(error) => return self.load_failed(error, cx),
             }
             return Outcome::Nothing;
@@ -313,7 +313,7 @@ impl Reader {
         let accepted = self.backlog.held[view].accept_as(role, decoder, row);
         match accepted.map_err(|error| broken(error.at(decoder, row)))? {
             Accepted::Nothing => {}
-            Accepted::Held => self.backlog.changes_read += 1,
+            Accepted::Held => self.backlog.count_changes(1),
             Accepted::Advanced(_) => {
                 self.retries.has_worked = true;
                 // Reset the retry budget only when all views have progressed. Otherwise a healthy
@@ -326,7 +326,7 @@ impl Reader {
             }
             Accepted::KeyViolation(chunk) => {
                 self.report_violation(&chunk, cx)?;
-                self.backlog.changes_read += 1;
+                self.backlog.count_changes(1);
             }
         }
         Ok(())

@@ -3,6 +3,7 @@
 use std::fs;
 
 use e2e::{Host, PATIENCE};
+use materialize_sim::Failure;
 
 use super::Site;
 
@@ -316,7 +317,9 @@ async fn a_view_whose_history_has_an_error_stops_until_it_is_added_again() {
     site.sql(&["DELETE FROM data.green WHERE k = 0"]).await;
     site.configure_views(&[BLUE, RETAINED], "", IGNORE);
     let output = site.command("run --once", 1).await;
-    assert!(output.contains("interrupted by an error"), "{output}");
+    for part in ["interrupted by an error", "division by zero", "without this view"] {
+        assert!(output.contains(part), "{output}");
+    }
     for views in [&[BLUE][..], &[BLUE, RETAINED]] {
         site.configure_views(views, "", IGNORE);
         assert_eq!(site.keys_of_run().await, [0; 0]);
@@ -439,5 +442,56 @@ async fn a_view_without_history_does_not_wait_for_the_snapshot_of_one_that_has_i
     site.sql(&["INSERT INTO data.green VALUES (8, 'h')"]).await;
     host.kill_9().unwrap();
     site.control.stall_stream(OBJECT, false).unwrap();
+    assert_eq!(site.keys_of_run().await, [8]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
+async fn a_streamed_snapshot_that_fails_after_its_first_rows_is_not_omitted_again() {
+    const OBJECT: &str = "materialize.data.green";
+    for failure in [
+        Failure::new("42501", "permission denied for TABLE green"),
+        Failure::invalid_id("u9"),
+        Failure::new("57014", "canceling statement due to user request"),
+    ] {
+        let mut site = Site::new().await;
+        site.configure_views(&[BLUE], "", IGNORE);
+        assert_eq!(site.keys_of_run().await, [0; 0]);
+        site.control.set_max_result_size(Some(256 << 10));
+        site.sql(&[
+            "INSERT INTO data.green SELECT g, repeat('x', 5000) FROM generate_series(10, 109) g",
+        ])
+        .await;
+        site.configure_views(&[BLUE, GREEN], "", IGNORE);
+        site.control.stall_slice(OBJECT, Some(2)).unwrap();
+        let mut host = site.start("run");
+        host.until("the third slice", async |_| {
+            site.control.statements().concat().contains("= 2::uint4")
+        })
+        .await;
+        site.sql(&["INSERT INTO data.green VALUES (8, 'h')"]).await;
+        site.control.fail_subscriptions(OBJECT, failure).unwrap();
+        site.control.stall_slice(OBJECT, None).unwrap();
+        let ended = host.end(PATIENCE).await.unwrap();
+        assert_ne!(ended.code, Some(0), "{}", ended.output);
+        let output = site.command("run --once", 1).await;
+        assert!(output.contains("was interrupted"), "{output}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
+async fn a_view_that_was_added_without_the_privilege_starts_once_that_is_granted() {
+    let mut site = Site::new().await;
+    site.configure_views(&[BLUE], "", IGNORE);
+    assert_eq!(site.keys_of_run().await, [0; 0]);
+    site.configure_views(&[BLUE, GREEN], "", IGNORE);
+    let denied = Failure::new("42501", "permission denied for TABLE green");
+    site.control.fail_statements("SUBSCRIBE", Some(denied));
+    let output = site.command("run --once", 1).await;
+    assert!(output.contains("permission denied"), "{output}");
+    site.control.fail_statements("SUBSCRIBE", None);
+    assert_eq!(site.keys_of_run().await, [0; 0]);
+    site.sql(&["INSERT INTO data.green VALUES (8, 'h')"]).await;
     assert_eq!(site.keys_of_run().await, [8]);
 }
