@@ -110,6 +110,8 @@ pub mod redis;
 #[doc(hidden)]
 pub mod requests;
 #[doc(hidden)]
+pub mod routing;
+#[doc(hidden)]
 pub mod row_loss;
 mod sink;
 mod stored_view;

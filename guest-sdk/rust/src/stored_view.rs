@@ -18,6 +18,9 @@ pub struct StoredView {
     pub object: String,
     /// The names of the key columns.
     pub key: Vec<String>,
+    /// How many columns at the end of `key` the host has added because of `mz:routing`.
+    #[serde(default)]
+    pub joined: usize,
     /// The name and the SQL type of each column.
     pub columns: Vec<(String, String)>,
     /// Whether a pending snapshot will replace the view's stored rows.

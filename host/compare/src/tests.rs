@@ -19,6 +19,7 @@ fn view(columns: &[(&str, ColumnType)]) -> View {
         name: "v".into(),
         columns: columns.collect(),
         key: vec![0],
+        joined: 0,
     }
 }
 

@@ -12,6 +12,7 @@ mod look_up;
 mod name;
 mod query;
 mod resolved;
+mod routing;
 pub(crate) mod singleton;
 #[cfg(test)]
 mod tests;
@@ -25,6 +26,7 @@ pub use look_up::{BatchLookUp, LookUp};
 pub use name::{ObjectName, split_name};
 pub use name::{ObjectRef, is_allowed};
 pub use resolved::{LookUpResult, Refresh, ResolvedObject};
+pub(crate) use routing::Routing;
 pub use singleton::{EarlierKey, SINGLETON_KEY};
 
 use crate::statements::identifier;
@@ -132,6 +134,7 @@ impl Object {
             name: name.into(),
             columns: self.columns.iter().map(|(c, _)| c.clone()).collect(),
             key,
+            joined: 0,
         })
     }
 
@@ -149,6 +152,7 @@ impl Object {
             shard: self.shard.clone(),
             envelope,
             key: view.key_names(),
+            joined: view.joined,
             columns: view
                 .columns
                 .iter()

@@ -384,6 +384,7 @@ mod tests {
                 key: columns.iter().map(|(name, _)| name.clone()).collect(),
                 columns,
                 needs_snapshot: false,
+                joined: 0,
             });
         let counter = 0..COUNTER_END;
         (

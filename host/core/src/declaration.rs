@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use serde::Deserialize;
 use serde_json::{Map, Value};
 
 use crate::declared::DeclaredColumns;
@@ -64,6 +65,8 @@ pub struct Declaration {
     pub embeddings: Option<String>,
     /// The setting that makes the target keep the rows that leave their view.
     pub keeps_deleted_rows: Option<String>,
+    /// The settings that choose the destination of a row.
+    pub routing: Option<DeclaredRouting>,
     /// The types that the sink stores identically whether it gets text or typed values.
     pub native_types: Vec<String>,
     /// The capabilities that the sink needs only with some settings.
@@ -85,6 +88,15 @@ pub enum Condition {
     Always,
     /// Maps each relevant setting to its required value, or to an array of accepted values.
     When(Map<String, Value>),
+}
+
+/// The value of `mz:routing`. Each member is the path of a setting.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+pub struct DeclaredRouting {
+    /// The setting with the template of a destination's name.
+    pub template: String,
+    /// The setting with the column that is stored in a set.
+    pub member: Option<String>,
 }
 
 /// What the schema says about one top-level setting.
@@ -136,6 +148,7 @@ impl Declaration {
             volatile: condition("mz:volatile"),
             embeddings: name("mz:embeddings"),
             keeps_deleted_rows: name("mz:keeps-deleted-rows"),
+            routing: DeclaredRouting::deserialize(&schema["mz:routing"]).ok(),
             native_types: strings(&schema["mz:native-types"]).collect(),
             optional_capabilities: strings(&schema["mz:optional-capabilities"]).collect(),
             stored_settings: paths(&schema["mz:stored-settings"]),

@@ -146,7 +146,10 @@ impl DeclaredColumns {
         columns.extend(key_columns.filter(|column| declared.column(&column.name).is_none()));
         columns.sort_by(|a, b| a.name.cmp(&b.name));
         match View::with_key(&view.name, columns, &key) {
-            Some(view) if problems.is_empty() => Ok(view),
+            Some(projected) if problems.is_empty() => Ok(View {
+                joined: view.joined,
+                ..projected
+            }),
             _ => Err(mismatch(problems.join(", and "))),
         }
     }

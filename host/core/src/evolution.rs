@@ -16,7 +16,7 @@ pub use crate::checkpoint::{digest::address, settings::StoredSettings};
 
 use crate::admission::Templates;
 use crate::catalog::singleton::SINGLETON_KEY;
-use crate::catalog::{CatalogError, Change, Object, Reconciled};
+use crate::catalog::{CatalogError, Change, Object, Reconciled, Routing};
 use crate::checkpoint::target::OtherRows;
 use crate::checkpoint::{Checkpoint, ViewIdentity};
 use crate::declaration::{Declaration, TYPED_VALUES};
@@ -55,6 +55,7 @@ pub struct SchemaPolicy {
     /// Whether the sink declares `mz:singleton-key`.
     pub(crate) declares_constant_key: bool,
     pub(crate) templates: Templates,
+    pub(crate) routing: Arc<Routing>,
     pub(crate) value_form: ValueForm,
     /// The types that the sink stores identically whether it receives text or typed values.
     pub(crate) native_types: Vec<String>,
@@ -86,6 +87,7 @@ impl SchemaPolicy {
             settings: StoredSettings::new(declaration, settings),
             other_rows: None,
             templates: Templates::of(settings),
+            routing: Arc::new(Routing::new(declaration.routing.as_ref(), settings)),
             value_form: ValueForm::Text,
             native_types: declaration.native_types.clone(),
             // A component with an invalid declaration of its columns fails to load.

@@ -352,6 +352,7 @@ impl Stream {
             name: String::new(),
             columns,
             key,
+            joined: 0,
         };
         let start = match (config.as_of, config.with_snapshot) {
             (Some(as_of), true) => Start::SnapshotAt(as_of),

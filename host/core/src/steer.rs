@@ -393,6 +393,7 @@ mod tests {
             key: vec!["k".into()],
             columns: vec![("k".into(), "integer".into())],
             needs_snapshot: false,
+            joined: 0,
         }
     }
 

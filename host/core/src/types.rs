@@ -85,6 +85,13 @@ pub struct View {
     pub columns: Vec<Column>,
     /// Indexes into `columns`; empty when there is no key.
     pub key: Vec<usize>,
+    /// How many columns at the end of `key` are there only because they choose the destination.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub joined: usize,
+}
+
+pub(crate) fn is_zero(count: &usize) -> bool {
+    *count == 0
 }
 
 impl View {
@@ -95,6 +102,7 @@ impl View {
             name: name.into(),
             key: key.iter().map(position).collect::<Option<_>>()?,
             columns,
+            joined: 0,
         })
     }
 
@@ -104,6 +112,13 @@ impl View {
             .iter()
             .map(|at| self.columns[*at].name.clone())
             .collect()
+    }
+
+    /// Returns the names of the key columns that were configured or inferred.
+    pub fn own_key_names(&self) -> Vec<String> {
+        let mut names = self.key_names();
+        names.truncate(names.len().saturating_sub(self.joined));
+        names
     }
 
     /// Returns the columns sorted by name, which is the order in which the ledger hashes them. The

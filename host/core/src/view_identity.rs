@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::types::Envelope;
+use crate::types::{Envelope, is_zero};
 
 /// Describes a subscribed object precisely enough to detect that it was replaced or changed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -21,11 +21,21 @@ pub struct ViewIdentity {
     pub envelope: Envelope,
     /// Key columns, in order.
     pub key: Vec<String>,
+    /// How many columns at the end of `key` are there only because they choose the destination.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub joined: usize,
     /// Column names and SQL types, in order.
     pub columns: Vec<(String, String)>,
     /// Whether a new snapshot was requested to replace the view's rows in the target.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub needs_snapshot: bool,
+}
+
+impl ViewIdentity {
+    /// Returns the key columns that were configured or inferred.
+    pub fn own_key(&self) -> &[String] {
+        &self.key[..self.key.len().saturating_sub(self.joined)]
+    }
 }
 
 /// The prefix of a non-materialized view's pseudo-shard, `view:<catalog id>`. The id alone

@@ -7,6 +7,8 @@
 //! | any other setting | is missing, and a warning names it |
 //! | a field | see [`crate::added_fields`] |
 
+use std::collections::BTreeSet;
+
 use mz_sink_guest::wording::warning;
 use mz_sink_guest::{Clock, Error, Failure, Http, Level, Log};
 use serde_json::{Value, json};
@@ -17,6 +19,7 @@ use crate::reconcile::Record;
 use crate::requests::{Aliases, Described, segment};
 use crate::settings::{self, OF_CONTROL, OF_FIELDS, Settings, TUNING, has_prefix};
 use crate::sink::OpenSearch;
+use crate::value_aliases::{twin, twins};
 
 /// The move of one added alias to the active index.
 pub(crate) struct AliasMove {
@@ -74,8 +77,12 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
         let mut found = self.client.indices(index)?;
         let mut aliases = found.remove(index).unwrap_or_default();
         let former = self.document.former_aliases();
+        let of_values =
+            twins(index, &aliases).flat_map(|(alias, _)| [alias.into(), twin(index, alias)]);
+        let of_values = BTreeSet::<String>::from_iter(of_values);
         aliases.retain(|alias, _| {
             *alias != rows_alias(index)
+                && !of_values.contains(alias)
                 && !self.aliases.contains(alias)
                 && !former.contains_key(alias)
         });

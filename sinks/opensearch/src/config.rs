@@ -35,12 +35,21 @@ const STORED_SETTINGS: &[&str] = &[
 ]))]
 #[schemars(extend("mz:schema-changes" = true, "mz:stored-settings" = STORED_SETTINGS))]
 #[schemars(extend("mz:embeddings" = "transforms", "mz:prepares-repairs" = true))]
+#[schemars(extend("mz:routing" = { "template": "index" }))]
 pub struct Config {
     /// The URL of the server, such as `https://search.example.com:9200`.
     pub url: String,
     /// The alias that readers search. With several views, it is `<index>-<view>`. The sink creates it,
-    /// and the indices behind it.
+    /// and the indices behind it. With a column in braces, as in `orders-{month}`, each of its values
+    /// gets an index under that alias, and `orders` covers them all.
     pub index: String,
+    /// With a column in braces, as in `products-{tenant}`, each of its values gets an alias of that name,
+    /// which shows only its rows. All rows stay in one index.
+    pub alias: Option<String>,
+    /// The maximum number of indices that the values of one view may have, if `index` names a column.
+    #[serde(default = "default_max_indices")]
+    #[schemars(range(min = 1, max = 2000))]
+    pub max_indices: u32,
     /// The alias of the index with the checkpoint; `<index>-control` when absent.
     pub control_index: Option<String>,
     /// Headers of every request, such as `authorization = "Basic {{secret:opensearch}}"`. The host
@@ -117,6 +126,11 @@ fn default_max_request_bytes() -> u32 {
     5 << 20
 }
 
+/// A node allows 1,000 shards by default. Each index has a replica, and a snapshot doubles the indices.
+fn default_max_indices() -> u32 {
+    200
+}
+
 fn default_requests_in_flight() -> u32 {
     4
 }
@@ -130,7 +144,7 @@ fn default_retired_grace() -> String {
 }
 
 /// The longest name of an index, in bytes.
-const MAX_NAME_LEN: usize = 255;
+pub(crate) const MAX_NAME_LEN: usize = 255;
 
 /// The most bytes after the base of a name: the suffix of an incarnation, and that of its alias for
 /// rows.
@@ -145,6 +159,7 @@ impl Config {
             64 << 10..=100 << 20,
         )?;
         check_range("requests_in_flight", self.requests_in_flight, 1..=64)?;
+        check_range("max_indices", self.max_indices, 1..=2000)?;
         check_range("timeout_ms", self.timeout_ms, 1..=u32::MAX)?;
         if !self.url.starts_with("https://") && !self.url.starts_with("http://") {
             return Err(invalid("`url` must start with https:// or http://"));
@@ -213,12 +228,17 @@ pub(crate) fn alias(index: &str, view: &str, views: usize) -> String {
     )
 }
 
+/// Whether the servers refuse a character in the names of both indices and aliases.
+pub(crate) fn is_forbidden(c: char) -> bool {
+    " \"*\\<|,>/?#:".contains(c)
+}
+
 fn is_allowed(c: char) -> bool {
-    !c.is_uppercase() && !" \"*\\<|,>/?#:".contains(c)
+    !c.is_uppercase() && !is_forbidden(c)
 }
 
 /// Checks a part of the names of indices that the configuration gives.
-fn check_name(field: &str, name: &str) -> Result<(), Error> {
+pub(crate) fn check_name(field: &str, name: &str) -> Result<(), Error> {
     let most = MAX_NAME_LEN - MAX_SUFFIX_LEN;
     if name.is_empty()
         || name.len() > most

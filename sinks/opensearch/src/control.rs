@@ -4,7 +4,7 @@
 //! | module | subject |
 //! | --- | --- |
 //! | [`content`] | the fields of the document |
-//! | [`form`] | the settings `routing` and `rename`, as the document records them |
+//! | [`form`] | the settings that shape the documents, as the document records them |
 //! | [`index`] | the control index, which stores the document |
 //!
 //! Every change is a compare-and-set on the sequence number and the primary term of the document that was
@@ -19,7 +19,7 @@ use std::collections::BTreeMap;
 use mz_sink_guest::convergent::{Commit, Stored, TextKey};
 use mz_sink_guest::{Error, Http, View};
 use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
 use crate::client::{Client, Trouble};
 use crate::config::Config;
@@ -57,14 +57,21 @@ pub(crate) struct Document {
 }
 
 impl Document {
-    pub(crate) fn new(alias: String, sink_id: &str, views: Vec<View>, config: &Config) -> Self {
+    /// `routes` are the [recorded](crate::routes::recorded) routes of the views.
+    pub(crate) fn new(
+        alias: String,
+        sink_id: &str,
+        views: Vec<View>,
+        config: &Config,
+        routes: Map<String, Value>,
+    ) -> Self {
         Document {
             alias,
             id: TextKey::bounded(sink_id, MAX_ID_LEN),
             views,
             index: config.index.clone(),
             settings: settings::of_control(&config.settings),
-            form: form::configured(config),
+            form: form::configured(config, routes),
             known: None,
             states: BTreeMap::new(),
         }

@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 
 use crate::client::{Client, Trouble};
 use crate::config::{Config, RefusedRows, invalid};
-use crate::fields::{Field, Table};
+use crate::fields::Field;
 use crate::lines;
 use crate::requests::segment;
 use crate::sending::Sending;
@@ -99,7 +99,9 @@ impl<H: Http + Clock + Log> VectorStore for Indices<'_, '_, H> {
             .into_iter()
             .flatten();
         for index in active.iter().chain(failed) {
-            sink.reuse(index, &sink.tables[view], vectors, self.is_repair)?;
+            for (index, rows) in sink.lookups(index, vectors) {
+                sink.reuse(index, &rows, vectors, self.is_repair)?;
+            }
         }
         Ok(())
     }
@@ -150,16 +152,35 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
         embed_batch(host, &embedders, IN_FLIGHT, batch, &mut indices)
     }
 
-    /// Adds the missing vectors that the documents of an index have. Whoever has edited a stored text may
+    /// The rows that lack vectors, by the index that may have their documents: `index`, or one of its partitions.
+    fn lookups<'a>(
+        &'a self,
+        index: &'a str,
+        vectors: &Vectors,
+    ) -> BTreeMap<&'a str, BTreeSet<usize>> {
+        let chunk = vectors.chunk();
+        let partitions = self.document.partitions(index);
+        let route = self.tables[chunk.view()].route.as_ref();
+        let mut rows = BTreeMap::<_, BTreeSet<_>>::new();
+        for (_, row, _) in vectors.missing() {
+            let partition = route.and_then(|route| partitions.get(&route.alias(chunk, row).ok()?));
+            let index = partition.map_or(index, String::as_str);
+            rows.entry(index).or_default().insert(row);
+        }
+        rows
+    }
+
+    /// Adds the missing vectors that the documents of `rows` have in an index. Whoever has edited a stored text may
     /// have edited its vector too, so a repair compares the text itself and not only its hash.
     fn reuse(
         &self,
         index: &str,
-        table: &Table,
+        rows: &BTreeSet<usize>,
         vectors: &mut Vectors,
         is_repair: bool,
     ) -> Result<(), Error> {
         let chunk = vectors.chunk();
+        let table = &self.tables[chunk.view()];
         let fields = table.embedding_fields();
         let sources = table.embedders.iter().flat_map(Embedder::source_columns);
         let sources = if is_repair {
@@ -173,7 +194,7 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
         let names = json!(Vec::from_iter(names.map(|field| &field.name)));
         let mut documents = Vec::new();
         let mut right_texts = Vec::new();
-        for row in BTreeSet::from_iter(vectors.missing().map(|(_, row, _)| row)) {
+        for &row in rows {
             let mut scratch = Vec::new();
             let mut document = br#"{"_id":"#.to_vec();
             let mut has_key = table.id.push(chunk, row, &mut scratch, &mut document);

@@ -15,6 +15,7 @@ use crate::config::invalid;
 use crate::findings::Findings;
 use crate::readers::Behind;
 use crate::restores::is_restored;
+use crate::routes::IndexSetting;
 use crate::sink::OpenSearch;
 
 /// The most attempts at the check, which restarts if another worker replaces the indices.
@@ -59,21 +60,18 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
         self.tell_leftovers()
     }
 
-    /// Refuses an `index` that looks like a template, or only warns if the sink has used that name.
-    pub(crate) fn check_placeholder(&self) -> Result<(), Error> {
+    /// Refuses an `index` whose braces name no column, or only warns if the sink has used that name.
+    pub(crate) fn check_placeholder(&self, setting: &IndexSetting) -> Result<(), Error> {
         let index = &self.config.index;
-        if !index.contains('{') || !index.contains('}') {
+        if *index != setting.verbatim || !index.contains('{') || !index.contains('}') {
             return Ok(());
         }
         let findings = Findings::from(
             invalid(format!(
-                "`index` is `{index}`, but this sink fills in no placeholders, so all rows share \
+                "`index` is `{index}`, but its braces name no column of a view, so all rows share \
                  that one alias"
             ))
-            .advise(
-                "use a plain name, and have readers filter by the column, which `routing` can \
-                 speed up",
-            ),
+            .advise("name a column, or use a name without braces"),
         );
         if self.control.stored().is_none() && self.own_indices()?.is_empty() {
             return findings.refuse(self.client.host());
@@ -119,10 +117,15 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
         let Some(stored) = self.client.fields(index)? else {
             return Ok(Some(self.lost(view, index)));
         };
-        match self.check_restore(view, index) {
-            Err(error) if is_restored(&error) => return Ok(Some(error)),
-            checked => checked?,
-        };
+        for name in self.with_partitions(index) {
+            match self.check_restore(view, &name) {
+                Err(error) if is_restored(&error) => return Ok(Some(error)),
+                Ok(None) if name != index && self.client.indices(&name)?.is_empty() => {
+                    return Ok(Some(self.lost(view, &name)));
+                }
+                checked => checked?,
+            };
+        }
         let mut derived = self.tables[view].embedding_fields().iter().flatten();
         if let Some(field) = derived.find(|field| !stored.contains_key(&field.name)) {
             let why = format!("they have no `{}`, which a transform computes", field.name);

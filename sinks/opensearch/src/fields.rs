@@ -11,6 +11,7 @@ use serde_json::{Map, Value, json};
 
 use crate::config::{Config, invalid};
 use crate::findings::Findings;
+use crate::routes::Route;
 use crate::source::strings;
 
 /// The server's limit for an id, in bytes.
@@ -97,6 +98,8 @@ pub(crate) struct Table {
     pub(crate) key: Vec<usize>,
     pub(crate) id: TextKey,
     pub(crate) routing: Option<TextKey>,
+    /// `Some` if the values of some columns have their own aliases.
+    pub(crate) route: Option<Route>,
     pub(crate) fields: Vec<Field>,
     /// The mapping of its indices.
     pub(crate) mapping: Value,
@@ -105,6 +108,11 @@ pub(crate) struct Table {
 }
 
 impl Table {
+    /// Whether the values of some columns have their own indices.
+    pub(crate) fn has_partitions(&self) -> bool {
+        self.route.as_ref().is_some_and(Route::has_partitions)
+    }
+
     /// The fields of the key's columns.
     pub(crate) fn key_fields(&self) -> impl Iterator<Item = &Field> {
         let is_key = |field: &&Field| self.key.contains(&field.column);
@@ -308,6 +316,7 @@ fn table(config: &Config, transforms: &[Transform], view: &View) -> Result<Table
     Ok(Table {
         view: view.name.clone(),
         routing,
+        route: None,
         columns: view.columns.clone(),
         key: view.key.clone(),
         id,

@@ -1,5 +1,7 @@
 //! Encodes rows as the lines of a bulk request, directly from the chunk.
 
+use std::rc::Rc;
+
 use mz_sink_guest::convergent::version;
 use mz_sink_guest::json::{PlainText, push_bool, push_text};
 use mz_sink_guest::nested::{self, Node};
@@ -7,6 +9,7 @@ use mz_sink_guest::wording::mismatch;
 use mz_sink_guest::{Chunk, Error, Op, ValueRef};
 
 use crate::fields::{DELETED_AT, Elements, Encoding, Field, TIMESTAMP, Table};
+use crate::readers::rows_alias;
 
 /// What is written for a row.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -23,16 +26,30 @@ impl Kind {
     }
 }
 
+/// The rows of a chunk with the index of each.
+pub(crate) struct Routed {
+    pub(crate) chunk: Chunk,
+    /// The partition of each row that is sent. Empty if the view has a single index.
+    pub(crate) partitions: Vec<Option<Rc<str>>>,
+}
+
+impl Routed {
+    pub(crate) fn partition(&self, row: usize) -> Option<&str> {
+        self.partitions.get(row)?.as_deref()
+    }
+}
+
 /// The lines for these rows. A server that has a newer version of a document keeps it.
 pub(crate) fn body(
     table: &Table,
-    chunk: &Chunk,
+    routed: &Routed,
     rows: &[u32],
     kind: Kind,
     skips_pipeline: bool,
     now_ms: u64,
     capacity: usize,
 ) -> Result<Vec<u8>, Error> {
+    let chunk = &routed.chunk;
     let mut out = Vec::with_capacity(capacity);
     let mut scratch = Vec::new();
     let mut digits = itoa::Buffer::new();
@@ -41,6 +58,10 @@ pub(crate) fn body(
         let timestamp = chunk.timestamps()[row];
         out.extend_from_slice(br#"{"index":{"_id":"#);
         let mut is_sound = table.id.push(chunk, row, &mut scratch, &mut out);
+        if let Some(partition) = routed.partition(row) {
+            out.extend_from_slice(br#","_index":"#);
+            push_text(rows_alias(partition).as_bytes(), &mut out);
+        }
         if let Some(routing) = &table.routing {
             out.extend_from_slice(br#","routing":"#);
             is_sound &= routing.push(chunk, row, &mut scratch, &mut out);

@@ -1,6 +1,8 @@
 //! Maintenance: the requests of [`convergent::clean_up`], and restoring aliases. A tombstone is deleted only
 //! if it has not changed since the search found it.
 
+use std::collections::BTreeSet;
+
 use mz_sink_guest::convergent::{self, Cleanup, CleanupState, Names, Unread};
 use mz_sink_guest::{Clock, Error, Http, Level, Log, Maintain};
 use serde::Deserialize;
@@ -8,6 +10,7 @@ use serde_json::json;
 
 use crate::client::Trouble;
 use crate::fields::{DELETED_AT, TIMESTAMP};
+use crate::partitions::parent;
 use crate::requests::{parsed, segment};
 use crate::sink::OpenSearch;
 
@@ -26,6 +29,7 @@ impl<H: Http + Clock + Log> Maintain for OpenSearch<H> {
         }
         // Somebody may have moved an alias.
         self.shown.fill(None);
+        self.twins.get_mut().clear();
         self.move_aliases()?;
         // No write checks the index of an idle view.
         for (view, index) in self.control.incarnations().active.iter().enumerate() {
@@ -35,6 +39,7 @@ impl<H: Http + Clock + Log> Maintain for OpenSearch<H> {
                 self.adopt(view, index)?;
             }
         }
+        self.delete_unused_partitions()?;
         convergent::clean_up(self, self.epoch, committed)
     }
 }
@@ -67,24 +72,27 @@ impl<H: Http + Clock + Log> Cleanup for OpenSearch<H> {
     }
 
     fn candidates(&self) -> Result<Vec<String>, Error> {
-        let mut own = self.own_indices()?;
+        let own = self.own_indices()?;
+        let mut candidates = BTreeSet::from_iter(own.keys().map(|index| parent(index)));
         // Before the first snapshot is complete, readers may use an index of an earlier checkpoint.
-        own.retain(|_, aliases| !self.aliases.iter().any(|alias| aliases.contains_key(alias)));
-        Ok(own.into_keys().collect())
+        for (index, _) in own.iter().filter(|(_, aliases)| self.is_read(aliases)) {
+            candidates.remove(parent(index));
+        }
+        Ok(candidates.into_iter().map(String::from).collect())
     }
 
     fn delete(&self, index: &str, why: Unread) -> Result<(), Error> {
-        if !matches!(why, Unread::Abandoned) {
-            self.tell_remaining_aliases(index)?;
-        }
-        if self.client.delete_index(index)? {
-            let fields = [("index", index), ("why", why.why())];
-            self.log(Level::Info, "deleted an index", &fields);
-        }
-        Ok(())
+        self.delete_with_partitions(index, why)
     }
 
     fn sweep(&self, index: &str, committed: u64, before_ms: u64) -> Result<(), Error> {
+        let sweep = |index: &String| self.sweep_index(index, committed, before_ms);
+        self.with_partitions(index).iter().try_for_each(sweep)
+    }
+}
+
+impl<H: Http + Clock + Log> OpenSearch<H> {
+    fn sweep_index(&self, index: &str, committed: u64, before_ms: u64) -> Result<(), Error> {
         let query = json!({
             "query": { "bool": { "filter": [
                 { "range": { DELETED_AT: { "lt": before_ms } } },

@@ -4,7 +4,7 @@
 //! one that has lost its filter. All pages come from one point in time (PIT), which both servers
 //! support under different paths and names.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -139,7 +139,9 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
     fn wait_for_readers(&mut self, view: usize) -> Result<(), Error> {
         for _ in 0..MAX_LOOKS {
             let active = self.control.incarnations().active.swap_remove(view);
-            if self.behind(view)?.own.keys().eq(active.iter()) {
+            let readable = active.iter().flat_map(|index| self.with_partitions(index));
+            let readable = BTreeSet::from_iter(readable);
+            if self.behind(view)?.aliases.keys().eq(&readable) {
                 break;
             }
             self.client.host().sleep_ms(PAUSE_MS);

@@ -88,8 +88,12 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
     /// Describes the active index of a view, if there is one.
     pub(crate) fn recorded(&self, view: usize) -> Result<Option<(Described, Record)>, Error> {
         let active = self.control.incarnations().active.swap_remove(view);
-        let index = active.map(|name| self.client.describe(&name)).transpose()?;
-        Ok(index.flatten().map(|index| {
+        active.map_or(Ok(None), |name| self.recorded_index(&name))
+    }
+
+    /// Describes an index, if it exists.
+    pub(crate) fn recorded_index(&self, name: &str) -> Result<Option<(Described, Record)>, Error> {
+        Ok(self.client.describe(name)?.map(|index| {
             let state = self.document.states.get(&index.name);
             let initial = state.and_then(|state| state.initial_settings.as_ref());
             let record = Record::deserialize(&index.meta[RECORD]).unwrap_or_else(|_| {
@@ -140,8 +144,13 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
 
     /// Applies the edits to the control index, and to the active indices that the batch does not replace.
     pub(crate) fn apply_edits(&mut self, info: &Info) -> Result<(), Error> {
-        for view in 0..self.tables.len() {
-            let Some((index, mut record)) = self.recorded(view)? else {
+        let mut indices = Vec::new();
+        for (view, index) in self.control.incarnations().active.into_iter().enumerate() {
+            let names = index.iter().flat_map(|index| self.with_partitions(index));
+            indices.extend(names.map(|name| (view, name)));
+        }
+        for (view, name) in indices {
+            let Some((index, mut record)) = self.recorded_index(&name)? else {
                 continue;
             };
             let stays = !info.snapshot_of.contains(&(view as u32));

@@ -286,7 +286,13 @@ impl<H: Http> Client<H> {
 
     /// Makes everything that was written to an index visible to searches.
     pub(crate) fn refresh(&self, index: &str) -> Result<(), Trouble> {
-        let path = format!("/{}/_refresh", segment(index));
+        self.refresh_all(&[index])
+    }
+
+    /// [`Self::refresh`] for several indices, in one request.
+    pub(crate) fn refresh_all(&self, indices: &[&str]) -> Result<(), Trouble> {
+        let indices = Vec::from_iter(indices.iter().map(|index| segment(index)));
+        let path = format!("/{}/_refresh", indices.join(","));
         of_all_shards(self.send("POST", &path, Vec::new())?).map(drop)
     }
 }

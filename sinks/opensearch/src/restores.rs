@@ -5,12 +5,12 @@
 //! an index with a new identity is accepted if it has the last batch that the checkpoint covers. Newer
 //! documents would pass for that batch, so the check precedes every write of rows.
 
-use mz_sink_guest::convergent::Place;
 use mz_sink_guest::{Clock, Error, Http, Log};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use crate::fields::TIMESTAMP;
+use crate::partitions::Partitions;
 use crate::requests::Aliases;
 use crate::sink::OpenSearch;
 
@@ -27,6 +27,26 @@ pub(crate) struct IndexState {
     /// Where 0.1.8 recorded the settings of a new index. A worker moves them into the index's own record.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) initial_settings: Option<Map<String, Value>>,
+    /// The indices that have the rows, if `index` names a column. Each has a state of its own.
+    #[serde(skip_serializing_if = "Partitions::is_empty")]
+    pub(crate) partitions: Partitions,
+    /// When a partition was created or last got a tombstone, unless rows were found in it afterwards.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) may_be_empty_since_ms: Option<u64>,
+}
+
+impl IndexState {
+    /// Records what a batch wrote. `identity` is from the check before that.
+    pub(crate) fn record(&mut self, identity: Option<String>, written: Written) {
+        if let Some(identity) = identity {
+            self.identity = identity;
+        }
+        // A replayed dead letter can be older than the last batch.
+        let is_later = |last: Written| last.min_timestamp <= written.min_timestamp;
+        if written.documents > 0 && self.last_batch.is_none_or(is_later) {
+            self.last_batch = Some(written);
+        }
+    }
 }
 
 /// The documents, including tombstones, that a batch stored in one index.
@@ -79,26 +99,14 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
         checked
     }
 
-    /// Checks an active index, and has the next commit store its identity.
+    /// Checks an active index and its partitions, and has the next commit store their identities.
     pub(crate) fn adopt(&mut self, view: usize, index: &str) -> Result<(), Error> {
-        if let Some(identity) = self.check_before_write(view, index)? {
-            let state = self.document.states.entry(index.into()).or_default();
-            state.identity = identity;
+        for index in self.with_partitions(index) {
+            if let Some(identity) = self.check_before_write(view, &index)? {
+                self.document.states.entry(index).or_default().identity = identity;
+            }
         }
         Ok(())
-    }
-
-    /// Has the next commit store what a batch wrote. `identity` is from the check before that.
-    pub(crate) fn record(&mut self, place: &Place, identity: Option<String>, written: Written) {
-        let state = self.document.states.entry(place.name.clone()).or_default();
-        if let Some(identity) = identity {
-            state.identity = identity;
-        }
-        // A replayed dead letter can be older than the last batch.
-        let is_later = |last: Written| last.min_timestamp <= written.min_timestamp;
-        if written.documents > 0 && state.last_batch.is_none_or(is_later) {
-            state.last_batch = Some(written);
-        }
     }
 }
 

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use mz_sink_guest::convergent::Cleanup;
 use mz_sink_guest::{Clock, Error, Http, Level, Log, Retire};
 
+use crate::partitions::parent;
 use crate::requests::Aliases;
 use crate::sink::OpenSearch;
 
@@ -33,12 +34,12 @@ impl<H: Http + Clock + Log> Retire for OpenSearch<H> {
 }
 
 impl<H: Http + Clock + Log> OpenSearch<H> {
-    /// The indices of all views, of every epoch, with the retired ones, and with their aliases.
+    /// The indices of all views, of every epoch, with the retired ones and the partitions, and with their aliases.
     pub(crate) fn own_indices(&self) -> Result<BTreeMap<String, Aliases>, Error> {
         let mut own = BTreeMap::new();
         for names in &self.all_names() {
             let mut found = self.client.indices(&format!("{}*", names.prefix()))?;
-            found.retain(|index, _| names.epoch_of(index).is_some());
+            found.retain(|index, _| names.epoch_of(parent(index)).is_some());
             own.append(&mut found);
         }
         Ok(own)

@@ -27,7 +27,8 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
     fn count_visible(&self, view: usize, filter: &Value) -> Result<u64, Error> {
         // Readers still search the alias after the control document was lost.
         let active = self.control.incarnations().active.swap_remove(view);
-        let index = active.as_ref().unwrap_or(&self.aliases[view]);
+        let index = active.as_deref().map(|index| self.searched(view, index));
+        let index = index.unwrap_or(&self.aliases[view]);
         if self.client.indices(index)?.is_empty() {
             return Ok(0);
         }

@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use mz_sink_guest::convergent::{Place, RejectedRow, Rejections, Unsent};
 use mz_sink_guest::requests::{InFlight, RequestLoop, Requests, Split};
+use mz_sink_guest::routing::INVALID_DESTINATION;
 use mz_sink_guest::row_loss::Tally;
 use mz_sink_guest::throttle::{Round, Throttle, is_throttling};
 use mz_sink_guest::wording::mismatch;
@@ -19,11 +20,11 @@ use mz_sink_guest::{Batch, Chunk, Clock, Error, Exchange, Failure, Http, Log, Op
 use crate::answer::{Outcome, Stop, is_stored, keep_for_failure, outcomes};
 use crate::client::{Client, Quotable, Refusal, Trouble, answered};
 use crate::config::{Config, RefusedRows};
+use crate::destinations::{Destinations, Located};
 use crate::fields::Table;
-use crate::lines::{self, Kind};
+use crate::lines::{self, Kind, Routed};
 use crate::readers::rows_alias;
 use crate::requests::segment;
-use crate::restores::Written;
 
 /// The maximum number of bytes pulled at once: enough for large requests, and small compared with a
 /// guest's memory.
@@ -46,7 +47,7 @@ const ANSWER: &str = "require_alias=true&filter_path=errors,items.*.status,items
 
 /// Rows of one chunk that must be sent.
 pub(crate) struct Work {
-    chunk: Rc<Chunk>,
+    routed: Rc<Routed>,
     rows: Vec<u32>,
     kind: Kind,
     /// How often they were sent already.
@@ -58,9 +59,9 @@ pub(crate) struct Work {
 }
 
 impl Work {
-    fn new(chunk: Rc<Chunk>, rows: Vec<u32>, kind: Kind, written_at_ms: u64) -> Self {
+    fn new(routed: Rc<Routed>, rows: Vec<u32>, kind: Kind, written_at_ms: u64) -> Self {
         Self {
-            chunk,
+            routed,
             rows,
             kind,
             attempts: 0,
@@ -69,16 +70,20 @@ impl Work {
         }
     }
 
+    fn view(&self) -> usize {
+        self.routed.chunk.view()
+    }
+
     /// Says for each row whether it is sent as a tombstone.
     fn tombstones(&self) -> impl ExactSizeIterator<Item = bool> {
-        (self.rows.iter()).map(|row| self.kind.is_tombstone(&self.chunk, *row as usize))
+        (self.rows.iter()).map(|row| self.kind.is_tombstone(&self.routed.chunk, *row as usize))
     }
 }
 
 impl Split for Work {
     fn split_off(&mut self, at: usize) -> Self {
         Self {
-            chunk: self.chunk.clone(),
+            routed: self.routed.clone(),
             rows: self.rows.split_off(at),
             body: Vec::new(),
             ..*self
@@ -98,13 +103,10 @@ pub(crate) struct Sending<'a, H: Http> {
     /// The size limit of a request with several rows. It is lowered when the server responds with
     /// 413.
     max_bytes: usize,
-    /// Called before the first row of each view is sent.
-    check: &'a mut dyn FnMut(usize) -> Result<(), Error>,
+    destinations: Destinations<'a, H>,
     requests: Requests<'a, H, Work, H::Exchange>,
     /// Measured on the last request, so that the next one is allocated with the right size.
     bytes_per_row: usize,
-    /// The views that have rows in the batch.
-    views: BTreeMap<usize, Written>,
     /// Whether each view's tombstones skip its pipeline, once the batch has had one.
     skips_pipeline: BTreeMap<usize, bool>,
 }
@@ -126,12 +128,12 @@ impl<'a, H: Http + Clock + Log, B: Batch> RequestLoop<'a, H, B> for Sending<'a, 
             .pop_front_if(|work| work.body.is_empty())
         {
             let skips_pipeline = self.skips_pipeline(&work)?;
-            let table = &self.tables[work.chunk.view()];
+            let table = &self.tables[work.view()];
             let rows = work.rows.len();
             let capacity = self.bytes_per_row * rows * 9 / 8 + 1024;
             let body = lines::body(
                 table,
-                &work.chunk,
+                &work.routed,
                 &work.rows,
                 work.kind,
                 skips_pipeline,
@@ -173,7 +175,7 @@ impl<'a, H: Http + Clock + Log, B: Batch> RequestLoop<'a, H, B> for Sending<'a, 
         let work = request.job;
         let round = request.round;
         let bytes = request.bytes;
-        let view = work.chunk.view();
+        let view = work.view();
         let response = match answered(request.pending.wait(), Quotable::HoldsRows) {
             Ok(response) => response,
             Err(Trouble::Refused(Refusal { status: 413, .. })) if work.rows.len() > 1 => {
@@ -208,7 +210,7 @@ impl<'a, H: Http + Clock + Log, B: Batch> RequestLoop<'a, H, B> for Sending<'a, 
         }
         let outcomes = match judged {
             Ok(None) => {
-                self.stored(&work.chunk, &work.rows, batch);
+                self.stored(&work, &work.rows, batch);
                 self.requests.throttle.succeeded();
                 return Ok(());
             }
@@ -223,7 +225,7 @@ impl<'a, H: Http + Clock + Log, B: Batch> RequestLoop<'a, H, B> for Sending<'a, 
         let mut last = None;
         for (&row, outcome) in work.rows.iter().zip(outcomes) {
             match outcome {
-                Outcome::Done => self.stored(&work.chunk, &[row], batch),
+                Outcome::Done => self.stored(&work, &[row], batch),
                 Outcome::Again(failure) => {
                     left.push(row);
                     last = Some(failure);
@@ -253,7 +255,7 @@ impl<'a, H: Http + Clock + Log> Sending<'a, H> {
         tables: &'a [Table],
         places: &'a [Option<Place>],
         config: &'a Config,
-        check: &'a mut dyn FnMut(usize) -> Result<(), Error>,
+        destinations: Destinations<'a, H>,
     ) -> Self {
         let throttle = Arc::new(Throttle::new(config.requests_in_flight as usize));
         Sending {
@@ -266,16 +268,15 @@ impl<'a, H: Http + Clock + Log> Sending<'a, H> {
                 .map(|table| Rejections::new(&table.view, config.on_rejected_snapshot))
                 .collect(),
             max_bytes: config.max_request_bytes as usize,
-            check,
+            destinations,
             requests: Requests::new(client.host(), throttle, usize::MAX),
             bytes_per_row: 0,
-            views: BTreeMap::new(),
             skips_pipeline: BTreeMap::new(),
         }
     }
 
     fn bulk_path(&self, work: &Work) -> Result<String, Unsent> {
-        let view = work.chunk.view();
+        let view = work.view();
         let place = self.places[view].as_ref().ok_or(Unsent::Missing(view))?;
         Ok(format!(
             "/{}/_bulk?{ANSWER}",
@@ -289,11 +290,11 @@ impl<'a, H: Http + Clock + Log> Sending<'a, H> {
         let Some(at) = work.tombstones().position(|is_tombstone| is_tombstone) else {
             return Ok(false);
         };
-        let table = &self.tables[work.chunk.view()];
+        let table = &self.tables[work.view()];
         let row = &work.rows[at..=at];
         let body = lines::body(
             table,
-            &work.chunk,
+            &work.routed,
             row,
             work.kind,
             false,
@@ -306,7 +307,7 @@ impl<'a, H: Http + Clock + Log> Sending<'a, H> {
     }
 
     fn skips_pipeline(&mut self, work: &Work) -> Result<bool, Error> {
-        let view = work.chunk.view();
+        let view = work.view();
         if let Some(place) = &self.places[view]
             && let Entry::Vacant(entry) = self.skips_pipeline.entry(view)
             && work.tombstones().any(|is_tombstone| is_tombstone)
@@ -333,16 +334,20 @@ impl<'a, H: Http + Clock + Log> Sending<'a, H> {
         rows: Vec<u32>,
         batch: &mut B,
     ) -> Result<(), Unsent> {
-        let mut rows = self.with_key(&chunk, rows, batch)?;
-        if self.postpones_tombstones(chunk.view(), batch) {
-            rows.retain(|row| chunk.op(*row as usize) == Op::Put);
+        let view = chunk.view();
+        let table = self.tables.get(view);
+        let table = table.filter(|table| table.columns.len() == chunk.columns().len());
+        let table = table.ok_or_else(|| mismatch(&view.to_string()))?;
+        if let Some(place) = self.places[view]
+            .as_ref()
+            .filter(|_| !table.has_partitions())
+        {
+            self.destinations.touch(view, &place.name, place.is_new)?;
         }
-        if let Entry::Vacant(entry) = self.views.entry(chunk.view()) {
-            (self.check)(chunk.view())?;
-            entry.insert(Written {
-                documents: 0,
-                min_timestamp: u64::MAX,
-            });
+        let (routed, rows) = self.route(chunk, rows, Kind::Change, batch)?;
+        let mut rows = with_key(table, &routed.chunk, rows, batch)?;
+        if self.postpones_tombstones(view, batch) {
+            rows.retain(|row| routed.chunk.op(*row as usize) == Op::Put);
         }
         let has_arrived =
             |oldest: &InFlight<_, H::Exchange>| oldest.pending.poll_response(0) == Some(true);
@@ -350,7 +355,64 @@ impl<'a, H: Http + Clock + Log> Sending<'a, H> {
             self.advance(batch)?;
         }
         let now_ms = self.client.host().now_ms();
-        self.submit(Work::new(Rc::new(chunk), rows, Kind::Change, now_ms), batch)
+        let mut work = Work::new(routed, rows, Kind::Change, now_ms);
+        self.note_aliases(&mut work, batch)?;
+        self.submit(work, batch)
+    }
+
+    /// Finds the partitions of `rows`, and returns the rows that have one. A tombstone needs no new partition.
+    fn route<B: Batch>(
+        &mut self,
+        chunk: Chunk,
+        mut rows: Vec<u32>,
+        kind: Kind,
+        batch: &mut B,
+    ) -> Result<(Rc<Routed>, Vec<u32>), Error> {
+        let route = self.tables[chunk.view()].route.as_ref();
+        let mut partitions = Vec::new();
+        if let Some(route) = route.filter(|route| route.has_partitions()) {
+            partitions.resize(chunk.len(), None);
+            for row in rows.iter().map(|row| *row as usize) {
+                let is_put = !kind.is_tombstone(&chunk, row);
+                match self.destinations.locate(route, &chunk, row, is_put)? {
+                    Located::Partition(index) => partitions[row] = Some(index),
+                    Located::Impossible(why) if is_put => {
+                        self.stop_if_asked(chunk.view(), &why.text())?;
+                        batch.reject(chunk.position(row), &why.code, &why.text())?;
+                    }
+                    Located::Impossible(_) | Located::Nowhere => {}
+                }
+            }
+            rows.retain(|row| partitions[*row as usize].is_some());
+        }
+        Ok((Rc::new(Routed { chunk, partitions }), rows))
+    }
+
+    /// Notes the filtered aliases that the puts of `work` need, and refuses those that can have none.
+    fn note_aliases<B: Batch>(&mut self, work: &mut Work, batch: &mut B) -> Result<(), Unsent> {
+        let route = self.tables[work.view()].route.as_ref();
+        let Some(route) = route.filter(|route| !route.has_partitions()) else {
+            return Ok(());
+        };
+        for row in std::mem::take(&mut work.rows) {
+            let chunk = &work.routed.chunk;
+            if chunk.op(row as usize) == Op::Put
+                && let Some(why) = self.destinations.note_alias(route, chunk, row as usize)?
+            {
+                self.refuse(work, row, (INVALID_DESTINATION, &why.text()), None, batch)?;
+            } else {
+                work.rows.push(row);
+            }
+        }
+        Ok(())
+    }
+
+    /// Fails if a refused row stops the sink.
+    fn stop_if_asked(&self, view: usize, why: &str) -> Result<(), Error> {
+        match self.config.refused_rows {
+            RefusedRows::Reject => Ok(()),
+            RefusedRows::Stop => Err(row_refused(&self.tables[view], why)),
+        }
     }
 
     /// Whether a view's tombstones wait for [`Self::finish`]. A resync changes the index that readers
@@ -369,21 +431,22 @@ impl<'a, H: Http + Clock + Log> Sending<'a, H> {
         Ok(())
     }
 
-    /// Writes the postponed tombstones, and returns the views that have rows in the batch. Call
+    /// Writes the postponed tombstones, and returns the batch's destinations. Call
     /// [`Self::settle`] first.
     pub(crate) fn finish<B: Batch>(
         mut self,
         batch: &mut B,
         tally: &Tally,
-    ) -> Result<BTreeMap<usize, Written>, Unsent> {
+    ) -> Result<Destinations<'a, H>, Unsent> {
         tally.for_each_removal(batch, self.pull_bytes(), |chunk, mut rows, batch| {
             let table = &self.tables[chunk.view()];
             rows.retain(|row| lines::id(table, &chunk, *row).is_some());
             let now_ms = self.client.host().now_ms();
-            self.submit(Work::new(Rc::new(chunk), rows, Kind::Hide, now_ms), batch)
+            let (routed, rows) = self.route(chunk, rows, Kind::Hide, batch)?;
+            self.submit(Work::new(routed, rows, Kind::Hide, now_ms), batch)
         })?;
         self.drain(batch)?;
-        Ok(self.views)
+        Ok(self.destinations)
     }
 
     fn pull_bytes(&self) -> u32 {
@@ -391,43 +454,19 @@ impl<'a, H: Http + Clock + Log> Sending<'a, H> {
         (self.config.max_request_bytes / 2).min(MAX_PULL_BYTES)
     }
 
-    /// Rejects the rows with a null in their key, because they have no id. Returns the others.
-    fn with_key<B: Batch>(
-        &self,
-        chunk: &Chunk,
-        all: Vec<u32>,
-        batch: &mut B,
-    ) -> Result<Vec<u32>, Error> {
-        let table = self.tables.get(chunk.view());
-        let table = table.filter(|table| table.columns.len() == chunk.columns().len());
-        let table = table.ok_or_else(|| mismatch(&chunk.view().to_string()))?;
-        let mut rows = Vec::with_capacity(all.len());
-        let key = table.key.iter().copied();
-        let columns = chunk.columns();
-        let nullable: Vec<_> = key.filter(|at| columns[*at].has_nulls()).collect();
-        for row in all.into_iter().map(|row| row as usize) {
-            if let Some(at) = nullable.iter().find(|at| columns[**at].is_null(row)) {
-                let why = format!(
-                    "the key column `{}` of `{}` is NULL, so the row has no document id; replace NULL \
-                     in the view, for example with COALESCE",
-                    table.columns[*at].name, table.view
-                );
-                batch.reject(chunk.position(row), "null-key", &why)?;
-            } else {
-                rows.push(row as u32);
-            }
-        }
-        Ok(rows)
-    }
-
-    fn stored(&mut self, chunk: &Chunk, rows: &[u32], batch: &mut impl Batch) {
+    fn stored(&mut self, work: &Work, rows: &[u32], batch: &mut impl Batch) {
+        let chunk = &work.routed.chunk;
         // This restarts the host's idle timeout, for which one row suffices.
         batch.acknowledge(chunk.position(rows[0] as usize), 1);
         self.rejections[chunk.view()].accepted();
-        if let Some(written) = self.views.get_mut(&chunk.view()) {
-            let timestamps = rows.iter().map(|row| chunk.timestamps()[*row as usize]);
-            written.min_timestamp = timestamps.fold(written.min_timestamp, u64::min);
-            written.documents += rows.len() as u64;
+        let Some(place) = &self.places[chunk.view()] else {
+            return;
+        };
+        for row in rows.iter().map(|row| *row as usize) {
+            let index = work.routed.partition(row).unwrap_or(&place.name);
+            let is_tombstone = work.kind.is_tombstone(chunk, row);
+            self.destinations
+                .count(index, chunk.timestamps()[row], is_tombstone);
         }
     }
 
@@ -449,7 +488,7 @@ impl<'a, H: Http + Clock + Log> Sending<'a, H> {
         // Repeating the batch would use the same quota again, or pay for its embeddings again.
         let is_costly = self.is_snapshot()
             || (is_throttling(&failure) && self.requests.throttle.has_succeeded())
-            || !self.tables[work.chunk.view()].embedders.is_empty();
+            || !self.tables[work.view()].embedders.is_empty();
         if !is_brief && !is_costly {
             return Err(Error::Retryable(failure).into());
         }
@@ -469,12 +508,10 @@ impl<'a, H: Http + Clock + Log> Sending<'a, H> {
     ) -> Result<(), Unsent> {
         if work.kind != Kind::Change || self.config.refused_rows == RefusedRows::Stop {
             server_message.inspect(|text| keep_for_failure(self.client.host(), text));
-            let view = &self.tables[work.chunk.view()].view;
-            let message = format!("a row was rejected in view `{view}`: {message}");
-            return Err(Error::permanent("row-refused", message).into());
+            return Err(row_refused(&self.tables[work.view()], message).into());
         }
-        let position = work.chunk.position(row as usize);
-        let view = work.chunk.view();
+        let position = work.routed.chunk.position(row as usize);
+        let view = work.view();
         let place = self.places.get(view).and_then(Option::as_ref);
         match server_message.zip(place) {
             Some((server_message, place)) => {
@@ -490,9 +527,40 @@ impl<'a, H: Http + Clock + Log> Sending<'a, H> {
         }
         if place.is_some_and(|place| !place.is_new) && !self.postpones_tombstones(view, batch) {
             let now_ms = self.client.host().now_ms();
-            let hide = Work::new(work.chunk.clone(), vec![row], Kind::Hide, now_ms);
+            let hide = Work::new(work.routed.clone(), vec![row], Kind::Hide, now_ms);
             self.requests.waiting.push_back(hide);
         }
         Ok(())
     }
+}
+
+/// Rejects the rows with a null in their key, because they have no id. Returns the others.
+fn with_key<B: Batch>(
+    table: &Table,
+    chunk: &Chunk,
+    all: Vec<u32>,
+    batch: &mut B,
+) -> Result<Vec<u32>, Error> {
+    let mut rows = Vec::with_capacity(all.len());
+    let key = table.key.iter().copied();
+    let columns = chunk.columns();
+    let nullable: Vec<_> = key.filter(|at| columns[*at].has_nulls()).collect();
+    for row in all.into_iter().map(|row| row as usize) {
+        if let Some(at) = nullable.iter().find(|at| columns[**at].is_null(row)) {
+            let why = format!(
+                "the key column `{}` of `{}` is NULL, so the row has no document id; replace NULL \
+                     in the view, for example with COALESCE",
+                table.columns[*at].name, table.view
+            );
+            batch.reject(chunk.position(row), "null-key", &why)?;
+        } else {
+            rows.push(row as u32);
+        }
+    }
+    Ok(rows)
+}
+
+fn row_refused(table: &Table, why: &str) -> Error {
+    let message = format!("a row was rejected in view `{}`: {why}", table.view);
+    Error::permanent("row-refused", message)
 }

@@ -1,7 +1,10 @@
 //! Implements [`Sink`]: opens the indices, and coordinates the steps of a write.
 
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+
 use mz_sink_guest::convergent::{
-    self, CleanupState, Commit, Control, Names, Place, Stored, Target, Unsent,
+    self, CleanupState, Commit, Control, Names, Place, Stored, Target, TextKey, Unsent, digest,
 };
 use mz_sink_guest::embeddings::{check_service, check_transforms, lost_source};
 use mz_sink_guest::row_loss::Tallied;
@@ -12,20 +15,19 @@ use mz_sink_guest::{
 };
 use serde_json::json;
 
-use crate::added_fields::{keep_copy_to, paths};
+use crate::added_fields::keep_copy_to;
 use crate::client::{Client, Trouble};
-use crate::config::{Config, Refresh};
+use crate::config::Config;
 use crate::control::{Document, START_AGAIN};
+use crate::destinations::{Destinations, Effects};
 use crate::embeddings::add_vector_fields;
 use crate::examine::Obstacles;
-use crate::fields::{self, Table};
+use crate::fields::{self, MAX_ID_LEN, Table};
 use crate::findings::Findings;
-use crate::readers::{add_rows_alias, rows_alias};
-use crate::reconcile::Record;
-use crate::requests::{Described, OWNER, Owner};
-use crate::restores::{IndexState, Written};
+use crate::readers::add_rows_alias;
+use crate::requests::Owner;
+use crate::routes::{self, IndexSetting};
 use crate::sending::Sending;
-use crate::settings::{self, DERIVED_SOURCE, Settings};
 
 /// A snapshot up to this size is cheap to repeat.
 const SHORT_SNAPSHOT_ROWS: u64 = 1000;
@@ -47,6 +49,10 @@ pub struct OpenSearch<H> {
     pub(crate) failed: Vec<Vec<String>>,
     /// The epoch of this worker, from the last batch.
     pub(crate) epoch: u64,
+    /// Identifies the current write.
+    pub(crate) attempt: String,
+    /// By index, the filtered aliases that it is known to have twins of.
+    pub(crate) twins: RefCell<BTreeMap<String, BTreeSet<String>>>,
     /// Whether the current batch is a snapshot that a failed commit should not restart.
     is_long_snapshot: bool,
     /// Marks the indices of this sink.
@@ -102,11 +108,12 @@ impl<H: Http + Clock + Log> Sink for OpenSearch<H> {
 
     fn open(host: H, mut context: Context<Config>) -> Result<(Self, Option<String>), Error> {
         check_transforms(&context.config.transforms, &context.views)?;
+        let index = IndexSetting::take(&mut context.config, &context.views)?;
         context.config.check()?;
         let client = Client::new(host, &context.config);
         add_vector_fields(&client, &mut context.config)?;
         let views = context.views.clone();
-        let (mut sink, stored) = Self::open_client(client, context)?;
+        let (mut sink, stored) = Self::open_client(client, context, &index)?;
         sink.lost_source = lost_source(&sink.config.transforms, &views, stored.as_deref());
         Ok((sink, stored))
     }
@@ -133,6 +140,8 @@ impl<H: Http + Clock + Log> Sink for OpenSearch<H> {
         }
         let info = batch.info();
         self.epoch = info.epoch;
+        self.attempt = digest(next);
+        self.use_own_keys(next);
         self.is_long_snapshot = info.rows > SHORT_SNAPSHOT_ROWS && !info.snapshot_of.is_empty();
         self.purpose = Purpose::of(&info, expected == Some(next));
         if self.purpose != Purpose::Checkpoint && self.control.text() == expected {
@@ -141,6 +150,9 @@ impl<H: Http + Clock + Log> Sink for OpenSearch<H> {
                 self.apply_edits(&info)?;
             }
             self.add_fields(&info)?;
+            if self.purpose == Purpose::Changes && info.snapshot_of.is_empty() {
+                self.release_empty_partitions()?;
+            }
         }
         // Retire the indices of removed views.
         self.control.retire(self.document.indices(), self.now_ms());
@@ -149,6 +161,10 @@ impl<H: Http + Clock + Log> Sink for OpenSearch<H> {
             // The batch is committed, so a failed inspection must not fail the write.
             for warning in self.warnings().unwrap_or_default() {
                 log_failure(self.client.host(), Level::Warn, &warning, &[]);
+            }
+            if let Err(error) = self.document.hide_alias(&self.client) {
+                let message = "cannot hide the control index from searches of a pattern";
+                self.log(Level::Warn, message, &[("error", &error.to_string())]);
             }
         }
         Ok(())
@@ -208,9 +224,10 @@ impl<H: Http + Clock + Log> Target for OpenSearch<H> {
         }
         let name = self.names[view].name(info, next);
         let former = self.recorded(view)?;
-        let created = self.build_index(view, &name, former.as_ref());
+        let created = self.build_index(view, &name, None, former.as_ref());
         // The index may exist although its creation seemed to fail.
-        let created = created.inspect_err(|_| self.discard(&name))?;
+        let (created, state) = created.inspect_err(|_| self.discard(&name))?;
+        self.document.states.insert(name.clone(), state);
         let fields = [("view", self.tables[view].view.as_str()), ("index", &name)];
         self.log(Level::Info, "loading a snapshot into a new index", &fields);
         if let Some(former) = former {
@@ -221,39 +238,15 @@ impl<H: Http + Clock + Log> Target for OpenSearch<H> {
     }
 
     fn send<B: Batch>(&mut self, batch: &mut B, places: &[Option<Place>]) -> Result<(), Unsent> {
-        let batch = &mut Tallied::new(batch);
-        let tally = batch.tally.clone();
-        let mut identities = vec![None; places.len()];
-        let mut check = |view: usize| -> Result<(), Error> {
-            if let Some(place) = places[view].as_ref().filter(|place| !place.is_new) {
-                identities[view] = self.check_before_write(view, &place.name)?;
-            }
-            Ok(())
-        };
-        let mut sending =
-            Sending::new(&self.client, &self.tables, places, &self.config, &mut check);
-        if self.tables.iter().all(|table| table.embedders.is_empty()) {
-            sending.push_all(batch)?;
-        } else {
-            self.send_embedded(&mut sending, places, batch)?;
+        let mut effects = Effects::default();
+        let sent = self.send_rows(batch, places, &mut effects);
+        match sent {
+            Ok(()) => self.record_effects(effects),
+            Err(_) => self.undo_effects(&effects),
         }
-        sending.settle(batch)?;
-        self.check_row_loss(batch, &tally)?;
-        let views = sending.finish(batch, &tally)?;
-        if self.purpose == Purpose::Repair {
-            self.delete_strays(batch, places)?;
-        }
-        for (view, written) in views {
-            let Some(place) = &places[view] else { continue };
-            self.record(place, identities[view].take(), written);
-            if self.config.refresh == Refresh::Batch {
-                self.refresh(&place.name)?;
-            }
-        }
-        Ok(())
+        sent
     }
 
-    /// A late write cannot create the index again, because it requires the alias for rows.
     fn discard(&mut self, name: &str) {
         let mut names = self.names.iter();
         if let Some(view) = names.position(|names| names.epoch_of(name).is_some())
@@ -261,11 +254,7 @@ impl<H: Http + Clock + Log> Target for OpenSearch<H> {
         {
             return self.failed[view].push(name.to_owned());
         }
-        if let Err(error) = self.client.delete_index(name) {
-            let what = "failed to delete the index of a failed snapshot; maintenance will retry";
-            let fields = [("index", name), ("why", &error.to_string())];
-            self.log(Level::Info, what, &fields);
-        }
+        self.discard_index(name);
     }
 
     fn show(&mut self) -> Result<(), Error> {
@@ -299,14 +288,19 @@ impl<H: Http + Clock + Log> Target for OpenSearch<H> {
     }
 
     fn gone(&mut self, view: usize, index: &str) -> Error {
-        match self.client.update_aliases(&[add_rows_alias(index)]) {
-            Ok(()) => Error::retryable(
-                "alias-restored",
-                format!("restored the write alias of index `{index}`, which had been removed"),
-            ),
-            Err(Trouble::Refused(refusal)) if refusal.is_missing() => self.lost(view, index),
-            Err(trouble) => trouble.of_idempotent(),
+        for index in self.with_partitions(index) {
+            match self.client.update_aliases(&[add_rows_alias(&index)]) {
+                Ok(()) => {}
+                Err(Trouble::Refused(refusal)) if refusal.is_missing() => {
+                    return self.lost(view, &index);
+                }
+                Err(trouble) => return trouble.of_idempotent(),
+            }
         }
+        Error::retryable(
+            "alias-restored",
+            format!("restored the write alias of index `{index}`, which had been removed"),
+        )
     }
 
     fn unnamed(&self, view: usize) -> Error {
@@ -325,6 +319,7 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
     fn open_client(
         client: Client<H>,
         context: Context<Config>,
+        index: &IndexSetting,
     ) -> Result<(Self, Option<String>), Error> {
         let sink_id = context.sink_id;
         let config = context.config;
@@ -334,8 +329,10 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
         let names = aliases.iter();
         let names = names.map(|alias| Names::new(alias, &control, &sink_id));
         let mut findings = Findings::default();
-        let tables = fields::tables(&config, &config.transforms, &views, &mut findings);
+        let mut tables = fields::tables(&config, &config.transforms, &views, &mut findings);
         findings.refuse(client.host())?;
+        routes::assign(&config, index, &views, &aliases, &mut tables)?;
+        let routes = routes::recorded(&tables);
         let mut sink = OpenSearch {
             client,
             tables,
@@ -352,16 +349,19 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
             lost_source: None,
             cleanup: CleanupState::new(&config.retired_grace, config.tombstone_grace.as_deref())?,
             control: Control::new(views.len()),
-            document: Document::new(control, &sink_id, views.clone(), &config),
+            document: Document::new(control, &sink_id, views.clone(), &config, routes),
             shown: vec![None; views.len()],
             failed: vec![Vec::new(); views.len()],
             epoch: 0,
+            attempt: String::new(),
+            twins: RefCell::default(),
             is_long_snapshot: false,
             config,
         };
+        sink.check_not_verbatim(index)?;
         sink.read_control()?;
         sink.examine()?;
-        sink.check_placeholder()?;
+        sink.check_placeholder(index)?;
         let stored = sink.control.text().map(str::to_owned);
         let unknown = fields::check_column_settings(&sink.config, &sink.tables);
         if StoredView::all(stored.as_deref()).is_empty() {
@@ -401,87 +401,63 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
         Ok(())
     }
 
-    /// Creates the index for a snapshot, with what an operator has added to the `former` one.
-    fn build_index(
-        &mut self,
-        view: usize,
-        name: &str,
-        former: Option<&(Described, Record)>,
-    ) -> Result<Described, Error> {
-        let inherited = former.map(|(index, record)| self.inherited(index, record));
-        let inherited = inherited.unwrap_or_default();
-        let created = self.create_index(&self.tables[view], name, &inherited);
-        created.map_err(Trouble::of_idempotent)?;
-        let index = self.register(name, &inherited)?;
-        if let Some((former, record)) = former {
-            self.inherit_fields(&former.name, record, name)?;
-        }
-        Ok(index)
+    /// Whether the current write only prepares a repair, and commits nothing.
+    pub(crate) fn is_preparing(&self) -> bool {
+        self.purpose == Purpose::Preparation
     }
 
-    fn create_index(&self, table: &Table, name: &str, inherited: &Settings) -> Result<(), Trouble> {
-        let mut mapping = table.mapping.clone();
-        mapping["_meta"] = json!({ OWNER: self.owner });
-        let mut settings = settings::of_rows(&self.config.settings, &mapping);
-        settings.extend(inherited.clone());
-        let create = |settings: &Settings| {
-            let definition = json!({
-                "settings": settings,
-                "mappings": mapping,
-                "aliases": { rows_alias(name): { "is_hidden": true } },
-            });
-            self.client.create_index(name, &definition)
-        };
-        let may_round = settings.contains_key("knn") && table.has_long_fractions();
-        if may_round && !settings.contains_key(DERIVED_SOURCE) {
-            let mut exact = settings.clone();
-            exact.insert(DERIVED_SOURCE.into(), json!(false));
-            // Asking for the server's version would take a cluster privilege.
-            match create(&exact) {
-                Err(Trouble::Refused(refusal))
-                    if refusal.failure.message.contains(DERIVED_SOURCE) => {}
-                created => return created,
+    /// Derives the ids of documents without the columns that the host has added to the key for `index`. Only
+    /// a checkpoint says which those are.
+    fn use_own_keys(&mut self, checkpoint: &str) {
+        for (table, view) in self.tables.iter_mut().zip(&self.document.views) {
+            if table.has_partitions()
+                && let Some(stored) = StoredView::find(Some(checkpoint), &view.name)
+                && stored.has_key_of(view)
+                && let own_key = &view.key[..view.key.len().saturating_sub(stored.joined)]
+                && let Some(id) = TextKey::new(view, own_key, MAX_ID_LEN)
+            {
+                table.id = id;
             }
         }
-        create(&settings)
     }
 
-    /// Records a new index, and hides it from the aliases of templates until it is complete.
-    fn register(&mut self, name: &str, inherited: &Settings) -> Result<Described, Error> {
-        let mut index = self.client.describe(name)?.unwrap_or_default();
-        index.name = name.into();
-        index.aliases.remove(&rows_alias(name));
-        self.client.detach(name, &index.aliases)?;
-        let mut template_aliases = index.aliases.clone();
-        template_aliases.retain(|alias, _| !self.aliases.contains(alias));
-        let mut initial = index.settings.clone();
-        // An inherited value stays a manual change, so the record gets the configured one, if there is any.
-        let configured = settings::configured(&self.config.settings);
-        for name in inherited.keys() {
-            match configured.get(name) {
-                Some(value) => initial.insert(name.clone(), value.clone()),
-                None => initial.remove(name),
-            };
+    fn send_rows<B: Batch>(
+        &self,
+        batch: &mut B,
+        places: &[Option<Place>],
+        effects: &mut Effects,
+    ) -> Result<(), Unsent> {
+        let batch = &mut Tallied::new(batch);
+        let tally = batch.tally.clone();
+        let destinations = Destinations::new(self, places, effects);
+        let mut sending = Sending::new(
+            &self.client,
+            &self.tables,
+            places,
+            &self.config,
+            destinations,
+        );
+        if self.tables.iter().all(|table| table.embedders.is_empty()) {
+            sending.push_all(batch)?;
+        } else {
+            self.send_embedded(&mut sending, places, batch)?;
         }
-        let mut record = Record::new(&initial, true);
-        record.fields = paths(&self.stored_fields(name)?);
-        self.store_record(&index, record)?;
-        let state = IndexState {
-            initial_settings: None,
-            identity: index.identity.clone().unwrap_or_default(),
-            last_batch: Some(Written::default()),
-            template_aliases,
-        };
-        self.document.states.insert(name.into(), state);
-        Ok(index)
+        sending.settle(batch)?;
+        self.check_row_loss(batch, &tally)?;
+        let destinations = sending.finish(batch, &tally)?;
+        if self.purpose == Purpose::Repair {
+            self.delete_strays(batch, places)?;
+        }
+        Ok(destinations.finish()?)
     }
 
-    /// Makes a batch visible. It tries more than once, because a failure means that the whole batch is
+    /// Tries a request at the end of a batch more than once, because a failure means that the whole batch is
     /// written again, which can be a large snapshot.
-    fn refresh(&self, index: &str) -> Result<(), Error> {
-        let refresh = || self.client.refresh(index);
-        convergent::retry(self.client.host(), Trouble::transient, refresh)
-            .map_err(Trouble::of_idempotent)
+    pub(crate) fn persistently(
+        &self,
+        request: impl FnMut() -> Result<(), Trouble>,
+    ) -> Result<(), Trouble> {
+        convergent::retry(self.client.host(), Trouble::transient, request)
     }
 
     /// The error for an index that was deleted.

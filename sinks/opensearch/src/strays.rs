@@ -40,6 +40,8 @@ struct Key {
 
 #[derive(Deserialize)]
 struct Hit<'a> {
+    #[serde(rename = "_index")]
+    index: String,
     #[serde(rename = "_id")]
     id: String,
     #[serde(rename = "_seq_no")]
@@ -67,7 +69,7 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
                 continue;
             };
             let table = &self.tables[view];
-            let index = place.name.as_str();
+            let index = self.searched(view, &place.name);
             if !views.contains(&view) {
                 views.push(view);
                 let refreshed = self.client.refresh(index);
@@ -137,6 +139,9 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
             let mut action = json!({
                 "_id": hit.id, "if_seq_no": hit.seq_no, "if_primary_term": hit.primary_term,
             });
+            if hit.index != index {
+                action["_index"] = json!(hit.index);
+            }
             if let Some(routing) = &hit.routing {
                 action["routing"] = json!(routing);
             }
@@ -212,7 +217,7 @@ fn is_searchable(table: &Table, field: &Field) -> bool {
 }
 
 /// The name under which a field's whole value can be searched.
-fn exact_name(table: &Table, field: &Field) -> Option<String> {
+pub(crate) fn exact_name(table: &Table, field: &Field) -> Option<String> {
     if !is_searchable(table, field) {
         return None;
     }

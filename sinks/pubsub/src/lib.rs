@@ -2,14 +2,17 @@
 //!
 //! This crate has the wire format. Order, batching and retries are in [`mz_sink_guest::queue`].
 
+use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use mz_sink_guest::delivery::Snapshot;
 use mz_sink_guest::event_format::{Change, EventFormat};
+use mz_sink_guest::json_text::push_quoted;
 use mz_sink_guest::queue::{
-    Limits, Message, Options, Outcome, Outcomes, Packing, Queue, key_digest, split_url,
+    Limits, Message, Metadata, MetadataRules, MetadataSettings, Options, Outcome, Outcomes,
+    Packing, Queue, TextRule, key_digest, split_url,
 };
 use mz_sink_guest::wording::{invalid, warning};
 use mz_sink_guest::{Error, Failure, Http, HttpError, Request, Response, Result};
@@ -64,6 +67,14 @@ pub struct Settings {
     /// An event with more bytes of JSON becomes a dead letter. By default, only the service's limit applies.
     #[schemars(range(min = 1))]
     max_bytes: Option<usize>,
+    /// Further message attributes, with columns in braces, such as `{ tenant = "{tenant}" }`.
+    #[serde(default)]
+    attributes: BTreeMap<String, String>,
+    /// The ordering key, with columns in braces, such as `{customer_id}`. It overrides `ordering_keys`.
+    ordering_key: Option<String>,
+    /// Set by the host to the value of `source.envelope`.
+    #[schemars(extend("readOnly" = true))]
+    source_envelope: Option<String>,
 }
 
 fn default_endpoint() -> String {
@@ -106,7 +117,7 @@ impl Settings {
 
     /// Subscribers rely on the order within a key across restarts, so its derivation must never
     /// change.
-    fn ordering_key(&self, change: &Change) -> String {
+    fn derived_ordering_key(&self, change: &Change) -> String {
         let view = &change.view.name;
         let digest = key_digest(change);
         let hash = u64::from_be_bytes(std::array::from_fn(|index| digest[index]));
@@ -220,6 +231,24 @@ impl Queue for Settings {
         request_bytes: 1_000_000,
         message_bytes: 10_000_000 - r#"{"messages":[]}"#.len(),
     };
+    /// The sizes and the count are also from "Pub/Sub quotas and limits".
+    const METADATA: MetadataRules = MetadataRules {
+        group_setting: "sink.ordering_key",
+        own_attributes: &["view", "op", "idempotency_key", "content-type"],
+        max_attributes: 100,
+        name: TextRule {
+            accepts: |name| (1..=256).contains(&name.len()) && !name.starts_with("goog"),
+            wording: "a name has 1 to 256 bytes, and does not begin with `goog`",
+        },
+        value: TextRule {
+            accepts: |value| value.len() <= 1024,
+            wording: "an attribute has at most 1,024 bytes",
+        },
+        group: TextRule {
+            accepts: |key| (1..=1024).contains(&key.len()),
+            wording: "an ordering key has 1 to 1,024 bytes",
+        },
+    };
 
     fn options(&self) -> Result<Options> {
         if !is_topic(&self.topic) {
@@ -241,8 +270,17 @@ impl Queue for Settings {
         })
     }
 
-    fn message(&self, change: &Change, body: String) -> Result<Message> {
-        let group = self.ordering_key(change);
+    fn metadata(&self) -> MetadataSettings<'_> {
+        MetadataSettings {
+            attributes: &self.attributes,
+            group: self.ordering_key.as_deref(),
+            is_diff: self.source_envelope.as_deref() == Some("diff"),
+        }
+    }
+
+    fn message(&self, change: &Change, body: String, metadata: &Metadata<'_>) -> Result<Message> {
+        let group = metadata.group.clone();
+        let group = group.unwrap_or_else(|| self.derived_ordering_key(change));
         let view = &change.view.name;
         let op = change.op.name();
         let key = &change.idempotency_key;
@@ -253,8 +291,15 @@ impl Queue for Settings {
             EventFormat::Cloudevents => r#","content-type":"application/cloudevents+json""#,
             _ => "",
         };
+        let mut added = String::new();
+        for (name, value) in &metadata.attributes {
+            added.push(',');
+            push_quoted(name, &mut added);
+            added.push(':');
+            push_quoted(value, &mut added);
+        }
         let mut entry = format!(
-            r#"{{"attributes":{{"view":{view},"op":"{op}","idempotency_key":"{key}"{content_type}}},"orderingKey":{ordering_key},"data":""#
+            r#"{{"attributes":{{"view":{view},"op":"{op}","idempotency_key":"{key}"{content_type}{added}}},"orderingKey":{ordering_key},"data":""#
         );
         entry.reserve_exact(body.len().div_ceil(3) * 4 + 2);
         STANDARD.encode_string(body, &mut entry);

@@ -10,16 +10,29 @@ use mz_sink_guest::redis::Redis;
 use mz_sink_guest::{Batch, Error, Result};
 use redis_fence::{Receipt, Store};
 
-/// The positions of the rows that an attempt has queued for each stream, in order.
+/// The entries that an attempt has queued for each stream, in order.
 #[derive(Default)]
-pub(crate) struct Positions<'a>(BTreeMap<&'a str, Vec<Range<u64>>>);
+pub(crate) struct Positions(BTreeMap<String, Vec<Run>>);
 
-impl<'a> Positions<'a> {
-    pub fn push(&mut self, stream: &'a str, position: u64) {
-        let runs = self.0.entry(stream).or_default();
-        match runs.last_mut() {
-            Some(run) if run.end == position => run.end += 1,
-            _ => runs.push(position..position + 1),
+/// Consecutive entries of a stream.
+enum Run {
+    /// One entry for each of the rows at these positions.
+    Rows(Range<u64>),
+    /// An entry that does not settle its row.
+    Partial,
+}
+
+impl Positions {
+    /// Adds an entry, with the position of the row that it delivers, if it is that row's only entry.
+    pub fn push(&mut self, stream: &str, position: Option<u64>) {
+        let runs = match self.0.get_mut(stream) {
+            Some(runs) => runs,
+            None => self.0.entry(stream.into()).or_default(),
+        };
+        match (runs.last_mut(), position) {
+            (Some(Run::Rows(run)), Some(position)) if run.end == position => run.end += 1,
+            (_, Some(position)) => runs.push(Run::Rows(position..position + 1)),
+            (_, None) => runs.push(Run::Partial),
         }
     }
 }
@@ -65,7 +78,7 @@ impl Acknowledged {
         &mut self,
         store: &Store<impl Redis>,
         receipt: &Receipt,
-        positions: &Positions<'_>,
+        positions: &Positions,
         batch: &mut impl Batch,
     ) {
         // Without proof, a repeated event is better than a lost one.
@@ -75,6 +88,10 @@ impl Acknowledged {
         for (stream, runs) in &positions.0 {
             let mut entries = receipt.entries(stream.as_bytes());
             for run in runs {
+                let Run::Rows(run) = run else {
+                    entries = entries.saturating_sub(1);
+                    continue;
+                };
                 let rows = entries.min(run.end - run.start);
                 if rows == 0 {
                     break;

@@ -7,19 +7,21 @@ use std::collections::BTreeMap;
 
 use mz_sink_guest::delivery::{EventReader, Snapshot};
 use mz_sink_guest::event_format::{Change, EventFormat};
-use mz_sink_guest::redis::{Command, Redis};
+use mz_sink_guest::redis::Redis;
 use mz_sink_guest::wording::invalid;
 use mz_sink_guest::{
-    Batch, Context, Description, Diagnose, Error, Log, Result, Retire, Sink, StoredView, View,
+    Batch, Context, Description, Diagnose, Error, Log, Op, Result, Retire, Sink, StoredView,
     typed_rows,
 };
-use redis_fence::{Action, Candidate, Claim, KEY_PREFIX, Operation, Pattern, Store, Write};
+use redis_fence::{Action, Candidate, Claim, Operation, Pattern, Store, Write};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
 use crate::delivery::{Acknowledged, Positions};
+use crate::streams::{Destinations, Streams};
 
 mod delivery;
+mod streams;
 #[cfg(test)]
 mod tests;
 
@@ -33,11 +35,13 @@ const PULL_BYTES: u32 = 1 << 20;
 #[schemars(extend("mz:schema-changes" = true, "mz:replays-snapshots" = true))]
 #[schemars(extend("mz:omits-first-snapshots" = { "snapshot": "ignore" }))]
 #[schemars(extend("mz:previous-rows" = { "event_format": ["before-after", "debezium", "cloudevents"] }))]
+#[schemars(extend("mz:routing" = { "template": "streams/{view}" }))]
 pub struct Settings {
     /// The name of the Redis connection. `main` refers to `[capabilities.redis.main]`.
     #[serde(default = "default_connection")]
     connection: String,
     /// The key of each view's stream. By default it is the view's name. Several views may share a stream.
+    /// With a column in braces, as in `orders:{tenant}`, each of its values gets a stream.
     #[serde(default)]
     streams: BTreeMap<String, String>,
     /// Trims each stream to about this many entries, whether or not they were read.
@@ -65,17 +69,12 @@ fn default_max_row_bytes() -> usize {
     4 << 20
 }
 
-impl Settings {
-    fn stream<'a>(&'a self, view: &'a str) -> &'a str {
-        self.streams.get(view).map_or(view, String::as_str)
-    }
-}
-
 /// The Redis Streams sink.
 pub struct StreamsSink<H> {
     store: Store<H>,
     context: Context<Settings>,
-    streams: Vec<Pattern>,
+    /// One for each view.
+    streams: Vec<Streams>,
     acknowledged: Acknowledged,
 }
 
@@ -101,18 +100,11 @@ impl<H: Redis + Log> Sink for StreamsSink<H> {
             ))
             .advise("correct or remove it"));
         }
-        if let Some(view) = views
-            .iter()
-            .find(|view| settings.stream(&view.name).starts_with(KEY_PREFIX))
-        {
-            return Err(invalid(format!(
-                "keys that begin with {KEY_PREFIX} are reserved for checkpoints"
-            ))
-            .advise(format!("set sink.streams.{} to another key", view.name)));
+        let mut streams = Vec::new();
+        for view in views {
+            streams.push(Streams::new(view, settings.streams.get(&view.name))?);
         }
-        let stream = |view: &View| Pattern::stream(&view.name, settings.stream(&view.name));
-        let streams = Vec::from_iter(views.iter().map(stream));
-        let keys = streams.iter().map(Pattern::acl_rule);
+        let keys = streams.iter().map(|streams| streams.pattern.acl_rule());
         let commands = ["+type", "+xadd"]
             .into_iter()
             .chain(settings.max_length.map(|_| "+xtrim"));
@@ -146,9 +138,23 @@ impl<H: Redis + Log> Sink for StreamsSink<H> {
             let mut write = Write::begin(store, expected, next)?;
             // Skip the claim for an operator's command. It must succeed even if another sink owns a
             // stream, or this sink could never be retired.
-            if info.rows > 0 || info.lower != info.upper || !info.snapshot_of.is_empty() {
-                prepare(&mut write, &self.context, &self.streams, info.upper)?;
-                check_entries(&mut write, &self.context, &info.snapshot_of)?;
+            let is_worker =
+                info.rows > 0 || info.lower != info.upper || !info.snapshot_of.is_empty();
+            if is_worker {
+                let continued = continued(&self.streams, expected, &info.snapshot_of);
+                prepare(
+                    &mut write,
+                    &self.context.config,
+                    &self.streams,
+                    &continued,
+                    info.upper,
+                )?;
+                check_entries(&mut write, &self.streams, &info.snapshot_of)?;
+                if self.streams.iter().any(Streams::is_routed)
+                    && !continued.into_iter().any(Streams::is_routed)
+                {
+                    write.forget_loss()?;
+                }
             }
             let mut positions = Positions::default();
             let context = &self.context;
@@ -156,8 +162,17 @@ impl<H: Redis + Log> Sink for StreamsSink<H> {
             let format = settings.event_format;
             let snapshot = settings.snapshot;
             let reader = EventReader::new(context, batch, (expected, next), format, snapshot);
-            let result = append(&mut write, settings, &reader, batch, &mut positions)
-                .and_then(|()| write.commit(next, None));
+            let streams = &self.streams;
+            let result = append(
+                &mut write,
+                settings,
+                streams,
+                &reader,
+                batch,
+                &mut positions,
+            )
+            .and_then(|()| check_routed_entries(&mut write, streams, is_worker))
+            .and_then(|()| write.commit(next, None));
             // A snapshot is never skipped.
             if result.is_err() && info.snapshot_of.is_empty() {
                 self.acknowledged
@@ -179,23 +194,53 @@ fn claim(streams: &[Pattern]) -> Claim<'_> {
     }
 }
 
+fn patterns(streams: &[Streams]) -> Vec<Pattern> {
+    Vec::from_iter(streams.iter().map(|streams| streams.pattern.clone()))
+}
+
+/// The streams of the views that `checkpoint` has committed rows of, and that get no snapshot.
+fn continued<'a>(
+    streams: &'a [Streams],
+    checkpoint: Option<&str>,
+    snapshot_of: &[u32],
+) -> Vec<&'a Streams> {
+    let stored = StoredView::all(checkpoint);
+    let mut continued = Vec::new();
+    for (index, streams) in (0..).zip(streams) {
+        let is_committed =
+            |view: &StoredView| view.name == streams.pattern.view && !view.needs_snapshot;
+        if stored.iter().any(is_committed) && !snapshot_of.contains(&index) {
+            continued.push(streams);
+        }
+    }
+    continued
+}
+
 /// Claims the streams, and makes room on a full server.
 fn prepare<H: Redis + Log>(
     write: &mut Write<H>,
-    context: &Context<Settings>,
-    streams: &[Pattern],
+    settings: &Settings,
+    streams: &[Streams],
+    continued: &[&Streams],
     frontier: u64,
 ) -> Result {
-    let settings = &context.config;
-    let key = |pattern: &Pattern| settings.stream(&pattern.view).to_owned();
-    if !write.store.holds(streams, frontier)? {
-        write.claim(&claim(streams), |store, candidate: &Candidate<'_>| {
+    let patterns = patterns(streams);
+    if !write.store.holds(&patterns, frontier)? {
+        let owner = write.store.owner()?;
+        for streams in continued {
+            streams.check_continues(owner.streams())?;
+        }
+        write.claim(&claim(&patterns), |store, candidate: &Candidate<'_>| {
             // Appending destroys nothing, but trimming could delete the entries of a hidden sink.
-            let key = key(candidate.pattern);
-            if candidate.has_hidden_peers
-                && settings.max_length.is_some()
-                && store.is_used_stream(&key)?
-            {
+            let pattern = candidate.pattern;
+            let is_used = || match pattern.literal() {
+                Some(key) => store.is_used_stream(key),
+                None => store.any_key(pattern, |_| true),
+            };
+            if candidate.has_hidden_peers && settings.max_length.is_some() && is_used()? {
+                let key = pattern
+                    .literal()
+                    .map_or_else(|| pattern.glob(), String::from);
                 let problem =
                     format!("sink.max_length would trim existing entries of the stream `{key}`");
                 return Err(candidate.unproven(&problem, ", or remove sink.max_length"));
@@ -207,18 +252,10 @@ fn prepare<H: Redis + Log>(
     if let Some(length) = settings.max_length
         && write.store.is_full()
     {
-        let trim = |stream| {
-            Command::new("XTRIM")
-                .arg(key(stream))
-                .args(["MAXLEN", "~", &length.to_string()])
-        };
-        // A failure, as with an ACL without XTRIM, leaves the server full, which the write reports.
-        drop(
-            write
-                .store
-                .host
-                .pipeline(&write.store.connection, streams.iter().map(trim).collect()),
-        );
+        for streams in streams {
+            // A failure, as with an ACL without XTRIM, leaves the server full, which the write reports.
+            drop(streams.trim(write.store, length));
+        }
     }
     Ok(())
 }
@@ -226,17 +263,16 @@ fn prepare<H: Redis + Log>(
 /// Fails if Redis has lost committed entries of a stream, until a snapshot of all of that stream's views.
 fn check_entries(
     write: &mut Write<impl Redis>,
-    context: &Context<Settings>,
+    streams: &[Streams],
     snapshot_of: &[u32],
 ) -> Result {
     let mut continued = Vec::new();
     let mut reloaded = Vec::new();
-    for (index, view) in (0..).zip(&context.views) {
-        let stream = context.config.stream(&view.name);
-        if snapshot_of.contains(&index) {
-            reloaded.push(stream);
+    for (view, streams) in (0..).zip(streams) {
+        if snapshot_of.contains(&view) {
+            reloaded.extend(streams.pattern.literal());
         } else {
-            continued.push(stream);
+            continued.extend(streams.pattern.literal());
         }
     }
     let check = write.store.check_streams(&continued)?;
@@ -246,6 +282,21 @@ fn check_entries(
     write.adopt_streams(&check.unrecorded)?;
     reloaded.retain(|stream| !continued.contains(stream));
     write.forget_entries(&reloaded)
+}
+
+/// Fails if a primary of a cluster has lost a commit, and columns name some streams: any primary may have had
+/// their entries. An operator's command succeeds anyway, because it is the way on.
+fn check_routed_entries(
+    write: &mut Write<impl Redis>,
+    streams: &[Streams],
+    is_worker: bool,
+) -> Result {
+    match streams.iter().find(|streams| streams.is_routed()) {
+        Some(routed) if write.has_lost_commit()? && is_worker => {
+            Err(entries_lost(&routed.pattern.glob()))
+        }
+        _ => Ok(()),
+    }
 }
 
 fn entries_lost(stream: &str) -> Error {
@@ -260,12 +311,13 @@ fn entries_lost(stream: &str) -> Error {
 }
 
 /// Queues an entry for each row.
-fn append<'a>(
+fn append(
     write: &mut Write<impl Redis>,
-    settings: &'a Settings,
-    reader: &EventReader<'a>,
+    settings: &Settings,
+    streams: &[Streams],
+    reader: &EventReader<'_>,
     batch: &mut impl Batch,
-    positions: &mut Positions<'a>,
+    positions: &mut Positions,
 ) -> Result {
     let trim = settings
         .max_length
@@ -303,12 +355,29 @@ fn append<'a>(
                 .cloned()
                 .chain(["*".into()])
                 .chain(fields);
-            let stream = settings.stream(&view.name);
-            positions.push(stream, row.position);
-            write.push(Operation::new(
-                stream.into(),
-                Action::Append(arguments.collect()),
-            ))?;
+            let arguments = Vec::from_iter(arguments);
+            let mut push = |stream: String, arguments, position| {
+                // A snapshot is never skipped, so its rows are never acknowledged.
+                if reader.info.snapshot_of.is_empty() {
+                    positions.push(&stream, position);
+                }
+                write.push(Operation::new(stream.into(), Action::Append(arguments)))
+            };
+            let Destinations { current, former } =
+                streams[row.view].of_change(&change, row.row.get());
+            // One stream's entry does not prove that a row has reached both.
+            let position = former.is_none().then_some(row.position);
+            if let Some(former) = former {
+                push(former, arguments.clone(), None)?;
+            }
+            match current {
+                Ok(stream) => push(stream, arguments, position)?,
+                Err(why) if change.op == Op::Put => {
+                    batch.reject(row.position, &why.code, &why.text())?
+                }
+                // No stream has had the row.
+                Err(_) => {}
+            }
         }
     }
     Ok(())
@@ -333,10 +402,14 @@ fn payload(change: &Change, row: &str) -> Vec<(&'static str, String)> {
 impl<H: Redis + Log> Diagnose for StreamsSink<H> {
     fn diagnose(&mut self) -> Result<Vec<String>> {
         self.store
-            .check_claim(&claim(&self.streams), |_, _| Ok(false))?;
-        let stored = StoredView::all(self.store.checkpoint()?.as_deref());
-        let continued = stored.iter().filter(|view| !view.needs_snapshot);
-        let streams = Vec::from_iter(continued.map(|view| self.context.config.stream(&view.name)));
+            .check_claim(&claim(&patterns(&self.streams)), |_, _| Ok(false))?;
+        let checkpoint = self.store.checkpoint()?;
+        let owner = self.store.owner()?;
+        let mut streams = Vec::new();
+        for own in continued(&self.streams, checkpoint.as_deref(), &[]) {
+            own.check_continues(owner.streams())?;
+            streams.extend(own.pattern.literal());
+        }
         match self.store.check_streams(&streams)?.lost {
             Some(stream) => Err(entries_lost(stream)),
             None => Ok(Vec::new()),

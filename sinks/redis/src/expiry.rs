@@ -3,13 +3,12 @@
 use std::collections::BTreeMap;
 
 use mz_sink_guest::redis::Redis;
-use mz_sink_guest::{Chunk, ColumnType, Error, Result, ValueRef, View, text};
+use mz_sink_guest::{Chunk, ColumnType, Error, Result, ValueRef, View};
 use redis_fence::{Expiry, ExpiryRule, Pattern, Store};
 
 use crate::layout::{Layout, invalid};
 use crate::settings::{Settings, ViewSettings};
-
-const DAY_MS: i64 = 86_400_000;
+use crate::time;
 
 /// Later times are not exact in Lua.
 const MAX_MS: u64 = 1 << 52;
@@ -18,6 +17,7 @@ const MAX_MS: u64 = 1 << 52;
 const TOLERANCE_MS: u64 = 5000;
 
 /// The expiry settings of one view.
+#[derive(Default)]
 pub(crate) struct ExpiryPolicy {
     pub ttl_ms: Option<u64>,
     pub column: Option<usize>,
@@ -39,17 +39,14 @@ impl ExpiryPolicy {
             let at = at.ok_or_else(|| {
                 invalid(format!("{prefix}.expires_at is not a column of the view"))
             })?;
-            match view.columns[at].ty {
-                ColumnType::TimestampTz
-                | ColumnType::Timestamp
-                | ColumnType::Date
-                | ColumnType::MzTimestamp => Ok(at),
-                _ => Err(invalid(format!(
-                    "{prefix}.expires_at must name a column of type timestamptz, timestamp, date \
-                     or mz_timestamp"
-                ))
-                .advise("convert the column in the view, for example with to_timestamp()")),
+            if time::is_time(&view.columns[at].ty) {
+                return Ok(at);
             }
+            Err(invalid(format!(
+                "{prefix}.expires_at must name a column of type timestamptz, timestamp, date or \
+                 mz_timestamp"
+            ))
+            .advise("convert the column in the view, for example with to_timestamp()"))
         };
         Ok(Self {
             ttl_ms: parse_ttl(&prefix, own.ttl.as_deref())?.or(default),
@@ -86,19 +83,7 @@ impl ExpiryPolicy {
     pub fn is_met(&self, view: &View, time: Option<&[u8]>, stored: StoredExpiry) -> bool {
         let time_ms = self.column.zip(time).and_then(|(column, time)| {
             let ty = &view.columns[column].ty;
-            let value = match ty {
-                ColumnType::Date => {
-                    ValueRef::Int(text::parse_date(time).or_else(|| text::parse_iso_date(time))?)
-                }
-                ColumnType::MzTimestamp => {
-                    ValueRef::Uint(std::str::from_utf8(time).ok()?.parse().ok()?)
-                }
-                _ => ValueRef::Int(
-                    text::parse_timestamp(time, *ty == ColumnType::TimestampTz)
-                        .or_else(|| text::parse_iso_timestamp(time))?,
-                ),
-            };
-            unix_ms(value, ty)
+            unix_ms(time::parse(time, ty)?, ty)
         });
         match (self.with_time(time_ms), stored.remaining_ms) {
             (None, None) => true,
@@ -129,15 +114,9 @@ fn parse_ttl(table: &str, text: Option<&str>) -> Result<Option<u64>> {
     text.map(parse).transpose()
 }
 
-/// A time without a zone is in UTC.
+/// The time at which a key expires, within the range that Redis and Lua accept.
 fn unix_ms(value: ValueRef<'_>, ty: &ColumnType) -> Option<u64> {
-    let time = match (value, ty) {
-        (ValueRef::Int(days), ColumnType::Date) => u64::try_from(days.saturating_mul(DAY_MS)),
-        (ValueRef::Int(micros), _) => u64::try_from(micros / 1000),
-        (ValueRef::Uint(milliseconds), _) => Ok(milliseconds),
-        _ => return None,
-    };
-    Some(time.unwrap_or(0).clamp(1, MAX_MS))
+    Some(time::unix_ms(value, ty)?.clamp(1, MAX_MS.into()) as u64)
 }
 
 /// The rules to record for a write, which must not change them for a view without a snapshot.

@@ -1,13 +1,16 @@
 //! How the rows of each view become keys and values.
 
+use std::collections::BTreeSet;
+
+use mz_sink_guest::text::Template;
 pub(crate) use mz_sink_guest::wording::invalid;
-use mz_sink_guest::{Chunk, ColumnType, Log, Result, Values, View};
+use mz_sink_guest::{Chunk, ColumnType, Error, Log, Result, Values, View};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
-use redis_fence::{
-    Action, KeyColumn, Pattern, Shape, StoredLayout, ValueFormat, report_all, split_template,
-};
+use redis_fence::{Action, KeyColumn, Pattern, Shape, StoredLayout, ValueFormat, report_all};
 
 use crate::expiry::ExpiryPolicy;
+use crate::score;
+use crate::sets::SetColumns;
 use crate::settings::{RowFormat, Settings, ViewSettings};
 use crate::value::Codec;
 
@@ -16,8 +19,10 @@ const ESCAPED: &AsciiSet = &CONTROLS.add(b':').add(b'%');
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Format {
-    Row(RowFormat),
+    Json,
+    Hash,
     Column(usize),
+    Set(SetColumns),
 }
 
 pub(crate) struct Layout {
@@ -28,6 +33,19 @@ pub(crate) struct Layout {
     pub format: Format,
     pub codecs: Vec<Codec>,
     pub expiry: ExpiryPolicy,
+}
+
+/// The place of one row in Redis.
+pub(crate) struct Address {
+    pub key: Vec<u8>,
+    /// `Some` if the key is a set.
+    pub member: Option<Vec<u8>>,
+}
+
+impl Address {
+    pub fn bytes(&self) -> usize {
+        self.key.len() + self.member.as_ref().map_or(0, Vec::len)
+    }
 }
 
 /// Why a row cannot be stored: a category, and a message.
@@ -56,8 +74,7 @@ pub(crate) fn layouts(
     let mut layouts: Vec<Layout> = Vec::new();
     let add = |view: View| {
         let own = settings.views.get(&view.name).cloned().unwrap_or_default();
-        let expiry = ExpiryPolicy::new(&view, &own, settings)?;
-        let layout = Layout::new(view, &own, settings.format, expiry)?;
+        let layout = Layout::new(view, &own, settings)?;
         if let Some(other) = layouts
             .iter()
             .find(|other| !other.pattern.is_disjoint(&layout.pattern))
@@ -76,13 +93,86 @@ pub(crate) fn layouts(
     Ok(layouts)
 }
 
+fn wrong(view: &View, setting: &str, message: &str) -> Error {
+    invalid(format!("sink.views.{}.{setting} {message}", view.name))
+}
+
+fn position(view: &View, name: &str) -> Option<usize> {
+    view.columns.iter().position(|column| column.name == name)
+}
+
+impl Format {
+    fn new(view: &View, settings: &ViewSettings, default: RowFormat) -> Result<Self> {
+        let format = match (&settings.column, settings.format) {
+            (Some(_), Some(_)) => {
+                let message = "cannot be combined with `format`; remove one of them";
+                return Err(wrong(view, "column", message));
+            }
+            (Some(_), None) => RowFormat::Json,
+            (None, format) => format.unwrap_or(default),
+        };
+        if let Some(set) = SetColumns::new(view, settings, format)? {
+            return Ok(Self::Set(set));
+        }
+        match &settings.column {
+            Some(name) => position(view, name)
+                .map(Self::Column)
+                .ok_or_else(|| wrong(view, "column", "is not a column of the view")),
+            None if format == RowFormat::Hash => Ok(Self::Hash),
+            None => Ok(Self::Json),
+        }
+    }
+
+    /// The columns of a set, or `None` if each row has a key of its own.
+    pub fn set(self) -> Option<SetColumns> {
+        match self {
+            Self::Set(set) => Some(set),
+            _ => None,
+        }
+    }
+
+    /// The commands that write and read the keys.
+    pub fn acl_rules(self) -> &'static [&'static str] {
+        match self {
+            Self::Json | Self::Column(_) => &["+mset", "+get"],
+            Self::Hash => &["+hset", "+hgetall", "+hkeys", "+hdel", "+persist"],
+            Self::Set(set) => set.kind().acl_rules(),
+        }
+    }
+}
+
+/// The view's name and its key columns, joined by colons. The member of a set is not part of its key.
+fn default_template(view: &View, member: Option<usize>) -> Template {
+    let key = view.key.iter().filter(|column| Some(**column) != member);
+    let columns = Vec::from_iter(key.map(|column| view.columns[*column].name.clone()));
+    let mut literals = vec![":".to_owned(); columns.len()];
+    literals.push(String::new());
+    literals[0].insert_str(0, &utf8_percent_encode(&view.name, ESCAPED).to_string());
+    Template { literals, columns }
+}
+
+/// Returns the columns that a template names, which must be the view's key, apart from a `member`.
+fn key_columns(view: &View, template: &Template, member: Option<usize>) -> Result<Vec<usize>> {
+    let names = template.columns.iter();
+    let columns = Vec::from_iter(names.filter_map(|name| position(view, name)));
+    let named = BTreeSet::from_iter(columns.iter().copied());
+    let is_each_once = named.len() == template.columns.len();
+    let stored = BTreeSet::from_iter(named.into_iter().chain(member));
+    if is_each_once && stored == BTreeSet::from_iter(view.key.iter().copied()) {
+        return Ok(columns);
+    }
+    if member.is_some() && !is_each_once {
+        let message = "must name only columns of the view, and each at most once";
+        return Err(wrong(view, "key", message));
+    }
+    let braced = |at: &usize| format!("{{{}}}", view.columns[*at].name);
+    let key = Vec::from_iter(view.key.iter().map(braced)).join(", ");
+    let message = format!("must name each key column once, and no other column: {key}");
+    Err(wrong(view, "key", &message))
+}
+
 impl Layout {
-    fn new(
-        view: View,
-        settings: &ViewSettings,
-        default: RowFormat,
-        expiry: ExpiryPolicy,
-    ) -> Result<Self> {
+    fn new(view: View, own: &ViewSettings, settings: &Settings) -> Result<Self> {
         let name = &view.name;
         if view.key.is_empty() {
             return Err(
@@ -90,57 +180,24 @@ impl Layout {
                     .advise("set source.key"),
             );
         }
-        let wrong = |setting: &str, message: &str| {
-            invalid(format!("sink.views.{name}.{setting} {message}"))
+        let format = Format::new(&view, own, settings.format)?;
+        let member = format.set().map(|set| set.member);
+        let template = match &own.key {
+            Some(text) => Template::parse(text).map_err(|message| wrong(&view, "key", message))?,
+            None => default_template(&view, member),
         };
-        let column = |wanted: &str| view.columns.iter().position(|column| column.name == wanted);
-        let (literals, key_columns) = if let Some(template) = &settings.key {
-            let (literals, names) =
-                split_template(template).map_err(|message| wrong("key", message))?;
-            let columns: Vec<_> = names.iter().filter_map(|name| column(name)).collect();
-            if names.len() != view.key.len() || !view.key.iter().all(|key| columns.contains(key)) {
-                let key: Vec<_> = view
-                    .key
-                    .iter()
-                    .map(|at| format!("{{{}}}", view.columns[*at].name))
-                    .collect();
-                return Err(wrong(
-                    "key",
-                    &format!(
-                        "must name each key column once, and no other column: {}",
-                        key.join(", ")
-                    ),
-                ));
-            }
-            (literals, columns)
+        let key_columns = key_columns(&view, &template, member)?;
+        let shapes = Vec::from_iter(
+            key_columns
+                .iter()
+                .map(|at| Shape::of(&view.columns[*at].ty)),
+        );
+        let pattern = Pattern::new(name, &template, &shapes);
+        let pattern = pattern.map_err(|message| wrong(&view, "key", message))?;
+        let expiry = if member.is_some() {
+            ExpiryPolicy::default()
         } else {
-            let mut literals = vec![format!("{}:", utf8_percent_encode(name, ESCAPED))];
-            literals.extend(
-                view.key
-                    .iter()
-                    .skip(1)
-                    .map(|_| ":".to_owned())
-                    .chain([String::new()]),
-            );
-            (literals, view.key.clone())
-        };
-        let shapes: Vec<_> = key_columns
-            .iter()
-            .map(|at| Shape::of(&view.columns[*at].ty))
-            .collect();
-        let pattern =
-            Pattern::new(name, literals, &shapes).map_err(|message| wrong("key", message))?;
-        let format = match (&settings.column, settings.format) {
-            (Some(_), Some(_)) => {
-                return Err(wrong(
-                    "column",
-                    "cannot be combined with `format`; remove one of them",
-                ));
-            }
-            (Some(wanted), None) => Format::Column(
-                column(wanted).ok_or_else(|| wrong("column", "is not a column of the view"))?,
-            ),
-            (None, format) => Format::Row(format.unwrap_or(default)),
+            ExpiryPolicy::new(&view, own, settings)?
         };
         let codecs = view
             .columns
@@ -166,27 +223,47 @@ impl Layout {
         StoredLayout {
             pattern: self.pattern.clone(),
             format: match self.format {
-                Format::Row(RowFormat::Json) => ValueFormat::Json(key_columns.collect()),
-                Format::Row(RowFormat::Hash) => ValueFormat::Hash(key_columns.collect()),
+                Format::Json => ValueFormat::Json(key_columns.collect()),
+                Format::Hash => ValueFormat::Hash(key_columns.collect()),
                 Format::Column(_) => ValueFormat::String,
+                Format::Set(set) => set.score.map_or(ValueFormat::Set, |score| {
+                    ValueFormat::SortedSet(self.view.columns[score].name.clone())
+                }),
             },
         }
     }
 
-    /// `None` if a key column is NULL.
-    pub fn key(&self, chunk: &Chunk, row: usize) -> Option<Vec<u8>> {
-        self.pattern.render(|field, out| {
-            let column = self.key_columns[field];
+    /// Where a row is stored. `None` if a column of the view's key is NULL.
+    pub fn address(&self, chunk: &Chunk, row: usize) -> Option<Address> {
+        let push = |column: usize, out: &mut Vec<u8>| {
             let value = chunk.columns()[column].get(row);
             value
                 .map(|value| self.codecs[column].push_plain(value, out))
                 .is_some()
-        })
+        };
+        let key = self
+            .pattern
+            .render(|field, out| push(self.key_columns[field], out))?;
+        let mut member = None;
+        if let Format::Set(set) = self.format
+            && !push(set.member, member.insert(Vec::new()))
+        {
+            return None;
+        }
+        Some(Address { key, member })
     }
 
-    /// The message for a row that has no [key](Self::key).
+    /// The action that removes the row which has this [member](Address::member).
+    pub fn removal(&self, member: Option<Vec<u8>>) -> Action {
+        match self.format.set().zip(member) {
+            Some((set, member)) => Action::Remove(set.kind(), member),
+            None => Action::Delete,
+        }
+    }
+
+    /// The message for a row that has no [address](Self::address).
     pub fn null_key(&self, chunk: &Chunk, row: usize) -> String {
-        let mut key = self.key_columns.iter();
+        let mut key = self.view.key.iter();
         let null = key.find(|at| chunk.columns()[**at].is_null(row));
         format!(
             "the key column `{}` of `{}` is NULL, so the row has no Redis key; replace NULL in the \
@@ -196,12 +273,19 @@ impl Layout {
         )
     }
 
-    /// Encodes a row. Values of more than `max_bytes` are refused before they are copied.
-    pub fn action(&self, chunk: &Chunk, row: usize, max_bytes: usize) -> Result<Action, Rejection> {
+    /// Encodes the row at `address`. Values of more than `max_bytes` are refused before they are copied.
+    pub fn action(
+        &self,
+        chunk: &Chunk,
+        row: usize,
+        address: &Address,
+        max_bytes: usize,
+    ) -> Result<Action, Rejection> {
         let value = |column: usize| chunk.columns()[column].get(row);
         let stored = match self.format {
             Format::Column(column) => column..column + 1,
-            Format::Row(_) => 0..self.codecs.len(),
+            Format::Json | Format::Hash => 0..self.codecs.len(),
+            Format::Set(_) => 0..0,
         };
         let size = |column: usize| match chunk.columns()[column].values() {
             Values::Texts(texts) => texts.get(row).len(),
@@ -214,11 +298,21 @@ impl Layout {
         }
         let plain = |column: usize| value(column).map(|value| self.codecs[column].plain(value));
         Ok(match self.format {
+            Format::Set(set) => {
+                let member = address.member.clone().unwrap_or_default();
+                match set.score {
+                    Some(column) => {
+                        let score = score::encode(value(column), &self.codecs[column].ty)?;
+                        Action::AddSorted([score, member])
+                    }
+                    None => Action::Add(member),
+                }
+            }
             Format::Column(column) => Action::Set(plain(column).ok_or((
                 "null-value",
                 "the stored column is NULL; filter such rows or use coalesce in the view",
             ))?),
-            Format::Row(RowFormat::Hash) => {
+            Format::Hash => {
                 let fields = stored.filter_map(|column| {
                     Some([
                         self.view.columns[column].name.clone().into(),
@@ -227,7 +321,7 @@ impl Layout {
                 });
                 Action::Hash(fields.flatten().collect())
             }
-            Format::Row(RowFormat::Json) => {
+            Format::Json => {
                 let mut out = Vec::with_capacity(bytes + 32 * self.codecs.len());
                 for (column, codec) in chunk.columns().iter().zip(&self.codecs) {
                     let value = column.get(row);

@@ -1,4 +1,4 @@
-//! Keeps each row of a view under a key in Redis or Valkey.
+//! Keeps each row of a view under a key in Redis or Valkey, or as a member of a set.
 //!
 //! ```text
 //!   rows ──> Layout: key Pattern + value Format ──> redis_fence::Write ──> Redis
@@ -13,9 +13,12 @@ mod layout;
 mod own_keys;
 mod position;
 mod read_back;
+mod score;
+mod sets;
 mod settings;
 mod sink;
 mod sweep;
+mod time;
 mod value;
 
 pub use settings::Settings;

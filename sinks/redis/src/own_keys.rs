@@ -56,6 +56,8 @@ fn fits(store: &Store<impl Redis>, layout: &StoredLayout, keys: &[Vec<u8>]) -> R
             let is_string = |_: &[u8], reply| Ok(checked(reply)?.into_bytes().is_some());
             test_each(store, keys, |key| get(key, ""), is_string)
         }
+        ValueFormat::Set => has_members(store, keys, "SCARD"),
+        ValueFormat::SortedSet(_) => has_members(store, keys, "ZCARD"),
         ValueFormat::Json(columns) => test_each(store, keys, get_object, |key, reply| {
             let members = json_members(checked(reply)?);
             Ok(has_key_columns(&members, columns, &values_of(key)))
@@ -89,6 +91,14 @@ fn fits(store: &Store<impl Redis>, layout: &StoredLayout, keys: &[Vec<u8>]) -> R
     }
 }
 
+/// For each key, whether `command` counts any members in it.
+fn has_members(store: &Store<impl Redis>, keys: &[Vec<u8>], command: &str) -> Result<Vec<bool>> {
+    let count = |key: &[u8]| Command::new(command).arg(key);
+    test_each(store, keys, count, |_, reply| {
+        Ok(matches!(checked(reply)?, Reply::Int(1..)))
+    })
+}
+
 /// Whether a value repeats the key columns, whose texts in its key are `key_values`.
 fn has_key_columns(members: &Members, columns: &[KeyColumn], key_values: &[Vec<u8>]) -> bool {
     columns.iter().zip(key_values).all(|(column, in_key)| {
@@ -110,9 +120,13 @@ fn json_members(reply: Reply) -> Members {
         .collect()
 }
 
+pub(crate) fn is_wrong_type(reply: &Reply) -> bool {
+    matches!(reply, Reply::Error(error) if error.starts_with("WRONGTYPE"))
+}
+
 /// Treats a key of another type like a missing one, and fails for any other error reply.
 fn checked(reply: Reply) -> Result<Reply> {
-    if matches!(&reply, Reply::Error(error) if error.starts_with("WRONGTYPE")) {
+    if is_wrong_type(&reply) {
         return Ok(Reply::Nil);
     }
     reply.checked().map_err(|mut error| {
@@ -120,7 +134,7 @@ fn checked(reply: Reply) -> Result<Reply> {
             && failure.code == "redis-denied"
         {
             *failure.remedy.get_or_insert_default() += ", but until the keys of an earlier format \
-                or template have been deleted, it also needs `+get` and access to those keys";
+                or template have been deleted, it also needs `+get`, the commands of that format, and access to those keys";
         }
         error
     })
@@ -136,7 +150,7 @@ fn test_each(
     let mut results = Vec::with_capacity(keys.len());
     while results.len() < keys.len() {
         let rest = &keys[results.len()..];
-        for (key, reply) in rest.iter().zip(read_some(store, rest, &command)?) {
+        for (key, reply) in rest.iter().zip(read_some(store, rest, |key| command(key))?) {
             results.push(test(key, reply)?);
         }
     }
@@ -144,13 +158,13 @@ fn test_each(
 }
 
 /// Runs a command for the first keys, and for as many as fit into one reply.
-pub(crate) fn read_some(
+pub(crate) fn read_some<K>(
     store: &Store<impl Redis>,
-    mut keys: &[Vec<u8>],
-    command: impl Fn(&[u8]) -> Command,
+    mut keys: &[K],
+    command: impl Fn(&K) -> Command,
 ) -> Result<Vec<Reply>> {
     loop {
-        let commands = keys.iter().map(|key| command(key)).collect();
+        let commands = keys.iter().map(&command).collect();
         match store.host.pipeline(&store.connection, commands) {
             Err(RedisError::Limit(_)) if keys.len() > 1 => keys = &keys[..keys.len().div_ceil(4)],
             Err(RedisError::OutcomeUnknown(message)) => {

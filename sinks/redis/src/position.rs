@@ -4,10 +4,10 @@
 //! the density of the view's keys: a few rows in a large database must not take many small SCANs.
 
 use mz_sink_guest::Result;
-use redis_fence::{Cursor, FULL_SCAN_COUNT};
+use redis_fence::{Cursor, FULL_SCAN_COUNT, first_cursor};
 use serde::{Deserialize, Serialize};
 
-use crate::sweep;
+use crate::sets::{Members, SetScan};
 
 const MIN_SCAN_COUNT: usize = 16;
 
@@ -17,6 +17,10 @@ pub(crate) struct Position {
     cursor: Cursor,
     /// Keys that SCAN has returned, and that have not been read yet.
     pub keys: Vec<Vec<u8>>,
+    /// The sets among those keys whose members are being read.
+    pub sets: Vec<SetScan>,
+    /// Members that were read, and did not fit into the last page.
+    pub surplus: Option<Members>,
     /// The COUNT of the last SCAN.
     examined: usize,
     /// The number of keys that the last SCAN returned.
@@ -26,15 +30,22 @@ pub(crate) struct Position {
 impl Position {
     pub fn start() -> Self {
         Self {
-            cursor: sweep::start(),
+            cursor: first_cursor(),
             keys: Vec::new(),
+            sets: Vec::new(),
+            surplus: None,
             examined: 1,
             matched: 1,
         }
     }
 
     pub fn is_at_end(&self) -> bool {
-        self.cursor.is_none() && self.keys.is_empty()
+        self.cursor.is_none() && self.keys.is_empty() && !self.has_members()
+    }
+
+    /// Whether some sets have been found, but not read to their end.
+    pub fn has_members(&self) -> bool {
+        !self.sets.is_empty() || self.surplus.is_some()
     }
 
     /// Scans until there are enough keys for a page of up to `max` rows.

@@ -1,5 +1,7 @@
 //! Reads keys back as rows, for `verify`.
 
+mod members;
+
 use std::collections::BTreeMap;
 
 use mz_sink_guest::json::push_text;
@@ -11,11 +13,10 @@ use serde_json::value::RawValue;
 
 use crate::expiry::StoredExpiry;
 use crate::layout::{Format, Layout};
-use crate::own_keys::read_some;
+use crate::own_keys::{is_wrong_type, read_some};
 use crate::position::Position;
-use crate::settings::RowFormat;
+use crate::score;
 use crate::sink::RedisSink;
-use crate::sweep;
 
 /// Stands for every value of a key that has a wrong expiry, so that the row differs.
 const UNREADABLE: &[u8] = b"(unreadable)";
@@ -27,35 +28,64 @@ const MAX_EXTRA: usize = 8;
 const READ_WITH_EXPIRY: &str = "local time = redis.call('TIME')
 return {redis.pcall(ARGV[1], KEYS[1]), redis.call('PTTL', KEYS[1]), time[1] * 1e3 + math.floor(time[2] / 1e3)}";
 
+/// The rows of a page.
+struct Rows {
+    /// A JSON array without its closing bracket.
+    json: Vec<u8>,
+    /// The members that the first row gets in addition, until there is one.
+    declarations: Option<String>,
+}
+
+impl Rows {
+    /// Adds a row, which `write` appends as a JSON object.
+    fn push(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
+        self.json.extend((self.json.len() > 1).then_some(b','));
+        write(&mut self.json);
+        if let Some(members) = self.declarations.take() {
+            self.json.pop();
+            self.json.extend(format!(",{members}}}").bytes());
+        }
+    }
+}
+
 impl<H: Redis + Log> ReadBack for RedisSink<H> {
     fn rows(&mut self, view: usize, after: Option<&[u8]>, max: u32) -> Result<Page> {
         let layout = &self.layouts[view];
         let max = max.max(1) as usize;
         let is_first = after.is_none();
         let mut position = after.map_or_else(|| Ok(Position::start()), serde_json::from_slice)?;
-        let mut rows = vec![b'['];
+        let mut rows = Rows {
+            json: vec![b'['],
+            declarations: Some(declarations(layout)),
+        };
         if is_first && layout.expiry.is_set() {
-            serde_json::to_writer(&mut rows, &self.expiry_declaration(layout)?)?;
+            serde_json::to_writer(&mut rows.json, &self.expiry_declaration(layout)?)?;
         }
         let scan = |cursor: &mut Cursor, count| {
-            sweep::scan(&self.store, &layout.pattern, cursor, count).map(Option::unwrap_or_default)
+            let keys = self.store.scan(&layout.pattern, cursor, count);
+            keys.map(Option::unwrap_or_default)
         };
         loop {
-            position.fill(max, is_first, scan)?;
-            let has_rows = self.push_rows(layout, &mut position, max, &mut rows)?;
+            if !position.has_members() {
+                position.fill(max, is_first, scan)?;
+            }
+            match layout.format.set() {
+                Some(set) => self.push_members(layout, set, &mut position, max, &mut rows)?,
+                None => self.push_rows(layout, &mut position, max, &mut rows)?,
+            }
             // The host takes the declarations from the first row of the first page.
-            if has_rows || !is_first || position.is_at_end() {
+            if rows.declarations.is_none() || !is_first || position.is_at_end() {
                 break;
             }
         }
-        rows.push(b']');
+        rows.json.push(b']');
         let is_last = position.is_at_end();
         // After a takeover, also one during the comparison, these are the rows of another sink.
         if is_first || is_last {
             self.store.check_not_displaced()?;
         }
         Ok(Page {
-            rows: String::from_utf8_lossy(&rows).into_owned(),
+            rows: String::from_utf8_lossy(&rows.json).into_owned(),
             next: (!is_last)
                 .then(|| serde_json::to_vec(&position))
                 .transpose()?,
@@ -64,16 +94,15 @@ impl<H: Redis + Log> ReadBack for RedisSink<H> {
 }
 
 impl<H: Redis> RedisSink<H> {
-    /// Reads up to `max` keys of `position`, and appends those that hold a row to an open JSON
-    /// array. Returns whether there was such a key.
+    /// Reads up to `max` keys of `position`, and appends those that hold a row.
     fn push_rows(
         &self,
         layout: &Layout,
         position: &mut Position,
         max: usize,
-        rows: &mut Vec<u8>,
-    ) -> Result<bool> {
-        let name = if layout.format == Format::Row(RowFormat::Hash) {
+        rows: &mut Rows,
+    ) -> Result {
+        let name = if layout.format == Format::Hash {
             "HGETALL"
         } else {
             "GET"
@@ -81,12 +110,11 @@ impl<H: Redis> RedisSink<H> {
         let count = position.keys.len().min(max);
         let replies = read_some(&self.store, &position.keys[..count], |key| {
             if layout.expiry.is_set() {
-                Command::eval(READ_WITH_EXPIRY, vec![key.into()]).arg(name)
+                Command::eval(READ_WITH_EXPIRY, vec![key.clone()]).arg(name)
             } else {
-                Command::new(name).arg(key)
+                Command::new(name).arg(key.clone())
             }
         })?;
-        let mut declarations = Some(declarations(layout));
         for (key, reply) in position.keys.drain(..replies.len()).zip(replies) {
             let (reply, expiry) = if layout.expiry.is_set() {
                 split_expiry(reply)?
@@ -94,7 +122,7 @@ impl<H: Redis> RedisSink<H> {
                 (reply, None)
             };
             let reply = match reply {
-                Reply::Error(error) if error.starts_with("WRONGTYPE") => continue,
+                reply if is_wrong_type(&reply) => continue,
                 // The key was deleted after the SCAN.
                 Reply::Nil => continue,
                 Reply::Array(fields) if fields.is_empty() => continue,
@@ -103,14 +131,9 @@ impl<H: Redis> RedisSink<H> {
             let Some(row) = StoredRow::parse(layout, &key, reply) else {
                 continue;
             };
-            rows.extend((rows.len() > 1).then_some(b','));
-            row.push(layout, expiry, rows);
-            if let Some(members) = declarations.take() {
-                rows.pop();
-                rows.extend(format!(",{members}}}").bytes());
-            }
+            rows.push(|out| row.push(layout, expiry, out));
         }
-        Ok(declarations.is_none())
+        Ok(())
     }
 
     /// Tells `verify` which rows may be missing.
@@ -137,13 +160,20 @@ fn declarations(layout: &Layout) -> String {
     }
 }
 
-/// Declares that `jsonb` is read back as text also in the typed form, so that `null` differs from NULL.
+/// Declares that `jsonb` is read back as text also in the typed form, so that `null` differs from NULL,
+/// and how a score rounds its column.
 fn normalizations(layout: &Layout) -> Option<serde_json::Value> {
     let columns = layout.view.columns.iter().zip(&layout.codecs);
-    let all: serde_json::Map<_, _> = columns
+    let mut all: serde_json::Map<_, _> = columns
         .filter(|(_, codec)| codec.value_type == Some(Type::Json))
         .map(|(column, _)| (column.name.clone(), ["text"].into()))
         .collect();
+    if let Some(column) = layout.format.set().and_then(|set| set.score)
+        && let column = &layout.view.columns[column]
+        && let Some(names) = score::normalizations(&column.ty)
+    {
+        all.insert(column.name.clone(), names.into());
+    }
     (!all.is_empty()).then(|| all.into())
 }
 
@@ -269,8 +299,9 @@ fn stored_values(
         (column, json)
     };
     match layout.format {
+        Format::Set(_) => None,
         Format::Column(column) => Some([plain(column, &reply.into_bytes()?)].into()),
-        Format::Row(RowFormat::Hash) => {
+        Format::Hash => {
             let fields: Vec<_> = reply
                 .into_array()
                 .into_iter()
@@ -283,7 +314,7 @@ fn stored_values(
                     .collect(),
             )
         }
-        Format::Row(RowFormat::Json) => {
+        Format::Json => {
             let bytes = reply.into_bytes()?;
             let members: BTreeMap<String, &RawValue> = serde_json::from_slice(&bytes).ok()?;
             let value = |(name, json): (String, &RawValue)| {

@@ -12,6 +12,7 @@ use serde::Deserialize;
 #[schemars(extend("mz:typed-values" = true, "mz:native-types" = ["jsonb"]))]
 #[schemars(extend("mz:volatile" = true, "mz:schema-changes" = true))]
 #[schemars(extend("mz:stored-settings" = ["format", "views/{view}/key", "views/{view}/format", "views/{view}/column"]))]
+#[schemars(extend("mz:routing" = { "template": "views/{view}/key", "member": "views/{view}/member" }))]
 pub struct Settings {
     /// The name of the Redis connection. `main` refers to `[capabilities.redis.main]`.
     #[serde(default = "default_connection")]
@@ -21,6 +22,7 @@ pub struct Settings {
     #[schemars(extend("default" = "json"))]
     pub(crate) format: RowFormat,
     /// Expires each key this long after the sink last wrote it, such as `90s` or `24h`. By default, keys do not expire.
+    /// Sets never do.
     pub(crate) ttl: Option<String>,
     /// What a snapshot does when a new key template matches existing keys that the sink did not write.
     #[serde(default)]
@@ -45,6 +47,10 @@ pub(crate) struct ViewSettings {
     pub format: Option<RowFormat>,
     /// Stores only this column, as a plain string.
     pub column: Option<String>,
+    /// The column that is each row's member, for the formats `set` and `zset`.
+    pub member: Option<String>,
+    /// The column that is each row's score, for the format `zset`: a number or a time.
+    pub score: Option<String>,
     /// Overrides `ttl`.
     pub ttl: Option<String>,
     /// The column that holds the time at which each key expires. `ttl` applies to rows where it is NULL.
@@ -60,6 +66,10 @@ pub(crate) enum RowFormat {
     Json,
     /// As a hash with one field for each column that is not NULL. Read it with HGETALL.
     Hash,
+    /// As a member of a set, which the key template names. Read it with SMEMBERS.
+    Set,
+    /// As a member of a sorted set, which the key template names. Read it with ZRANGE.
+    Zset,
 }
 
 /// What to do with keys that match a template, but that the sink has not written.

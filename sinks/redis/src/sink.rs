@@ -6,12 +6,12 @@ use mz_sink_guest::{
     Batch, Context, Description, Diagnose, Error, Guarantee, Level, Log, Op, Result, Retire, Sink,
     StoredView,
 };
-use redis_fence::{Action, Candidate, Claim, OUT_OF_MEMORY, Operation, Pattern, Store, Write};
+use redis_fence::{Candidate, Claim, OUT_OF_MEMORY, Operation, Owner, Pattern, Store, Write};
 
 use crate::expiry;
-use crate::layout::{self, Format, Layout, TOO_LARGE};
-use crate::settings::{ExistingKeys, RowFormat, Settings};
-use crate::sweep::{WrittenKeys, any_key, sweep};
+use crate::layout::{self, Layout, TOO_LARGE};
+use crate::settings::{ExistingKeys, Settings};
+use crate::sweep::{WrittenKeys, sweep};
 
 const PULL_BYTES: u32 = 1 << 20;
 
@@ -35,15 +35,7 @@ impl<H: Redis + Log> Sink for RedisSink<H> {
         let layouts = layout::layouts(&host, &settings, context.views)?;
         let mut rules = Vec::new();
         for layout in &layouts {
-            let is_hash = layout.format == Format::Row(RowFormat::Hash);
-            rules.extend(
-                if is_hash {
-                    ["+hset", "+hgetall"]
-                } else {
-                    ["+mset", "+get"]
-                }
-                .map(String::from),
-            );
+            rules.extend(layout.format.acl_rules().iter().copied().map(String::from));
             rules.extend(layout.expiry.acl_rules().map(String::from));
             rules.push(layout.pattern.acl_rule());
         }
@@ -96,10 +88,8 @@ fn write_batch<H: Redis + Log>(
     let (snapshots, continued): (Vec<_>, Vec<_>) = (0..)
         .zip(layouts)
         .partition(|(view, _)| info.snapshot_of.contains(view));
-    let snapshots: Vec<_> = snapshots
-        .into_iter()
-        .map(|(_, layout)| &layout.pattern)
-        .collect();
+    let reloaded = Vec::from_iter(snapshots.into_iter().map(|(_, layout)| layout));
+    let snapshots = Vec::from_iter(reloaded.iter().map(|layout| &layout.pattern));
     // Skip the claim for an operator's command. It must succeed even if another sink has taken
     // over, or this sink could never be retired.
     if info.rows == 0 && info.lower == info.upper && snapshots.is_empty() {
@@ -110,6 +100,9 @@ fn write_batch<H: Redis + Log>(
     let patterns = Vec::from_iter(layouts.iter().map(|layout| layout.pattern.clone()));
     let current = Vec::from_iter(layouts.iter().map(Layout::stored));
     let mut owner = store.owner()?;
+    for (_, layout) in &continued {
+        check_score(&owner, layout)?;
+    }
     // The keys of a removed view are deleted one write after its entry leaves the checkpoint. Until
     // then, a worker that still writes the view may win the checkpoint.
     let is_removed = |pattern: &Pattern| {
@@ -146,7 +139,7 @@ fn write_batch<H: Redis + Log>(
     if reshapes {
         write.fence_all_slots()?;
         for pattern in owner.owned.iter().filter(|pattern| is_replaced(pattern)) {
-            if !vacant.contains(pattern) && any_key(write.store, pattern, |_| true)? {
+            if !vacant.contains(pattern) && write.store.any_key(pattern, |_| true)? {
                 stale.push(pattern.clone());
             }
         }
@@ -174,8 +167,8 @@ fn write_batch<H: Redis + Log>(
         let recorded = owner.layouts(&current);
         loop {
             written.seal();
-            sweep(&mut write, &stale, &recorded, |key| {
-                written.keeps(key) || is_continued(key)
+            sweep(&mut write, &stale, &recorded, &reloaded, |key, member| {
+                written.keeps(key, member) || is_continued(key)
             })?;
             if !written.next_pass() {
                 break;
@@ -207,6 +200,19 @@ fn write_batch<H: Redis + Log>(
     Ok(())
 }
 
+/// Fails if the stored members of a view have their scores from another column. The host's
+/// `mz:stored-settings` cannot do this check, for the reason at [`expiry::rules`].
+fn check_score(owner: &Owner, layout: &Layout) -> Result {
+    if layout.format.set().is_none() || !owner.contradicts(&layout.stored()) {
+        return Ok(());
+    }
+    let view = &layout.view.name;
+    let message = format!("sink.views.{view}.score has changed since the view's sets were written");
+    Err(Error::permanent("settings-changed", message).advise(
+        "run `mz-wasm-sink resnapshot` to apply it to all members, or restore the previous setting",
+    ))
+}
+
 /// Fails if a pattern matches keys that the sink has not written and may not replace. Otherwise returns whether
 /// it matches no key at all.
 fn check_existing_keys(
@@ -216,7 +222,7 @@ fn check_existing_keys(
 ) -> Result<bool> {
     let pattern = candidate.pattern;
     let mut is_vacant = true;
-    let has_foreign_keys = any_key(store, pattern, |key| {
+    let has_foreign_keys = store.any_key(pattern, |key| {
         is_vacant = false;
         !candidate.written.iter().any(|own| own.matches(key))
     })?;
@@ -262,8 +268,8 @@ fn write_rows<H: Redis>(
             let is_put = chunk.op(row) == Op::Put;
             let mut reject =
                 |(category, message)| batch.reject(chunk.position(row), category, message);
-            let key = match layout.key(&chunk, row) {
-                Some(key) if key.len() <= max_bytes => key,
+            let address = match layout.address(&chunk, row) {
+                Some(address) if address.bytes() <= max_bytes => address,
                 _ if !is_put => continue,
                 Some(_) => {
                     reject(TOO_LARGE)?;
@@ -279,22 +285,19 @@ fn write_rows<H: Redis>(
                 }
             };
             if let Some(written) = &mut written {
-                written.insert(&key);
+                written.insert(&address.key, address.member.as_deref());
             }
-            let mut operation = Operation::new(key, Action::Delete);
-            if is_put {
-                // A rejected row is deleted, so that readers get a miss and not its previous value.
-                match layout.action(&chunk, row, max_bytes) {
-                    Ok(action) => operation.action = action,
-                    Err(rejection) => reject(rejection)?,
+            let put = is_put.then(|| layout.action(&chunk, row, &address, max_bytes));
+            let mut operation = Operation::new(address.key, layout.removal(address.member));
+            // A rejected row is removed, so that readers get a miss and not its previous value.
+            match put {
+                Some(Ok(action)) if operation.key.len() + action.bytes() <= max_bytes => {
+                    operation.action = action;
+                    operation.expiry = layout.expiry.of_row(&layout.view, &chunk, row);
                 }
-                if operation.bytes() > max_bytes {
-                    reject(TOO_LARGE)?;
-                    operation.action = Action::Delete;
-                }
-            }
-            if !matches!(operation.action, Action::Delete) {
-                operation.expiry = layout.expiry.of_row(&layout.view, &chunk, row);
+                Some(Ok(_)) => reject(TOO_LARGE)?,
+                Some(Err(rejection)) => reject(rejection)?,
+                None => {}
             }
             write.push(operation)?;
         }
@@ -306,8 +309,9 @@ fn write_rows<H: Redis>(
 fn collect_keys(batch: &mut impl Batch, layouts: &[Layout], written: &mut WrittenKeys) -> Result {
     batch.rewind();
     while let Some(chunk) = batch.next(PULL_BYTES)? {
-        for key in (0..chunk.len()).filter_map(|row| layouts[chunk.view()].key(&chunk, row)) {
-            written.insert(&key);
+        let layout = &layouts[chunk.view()];
+        for address in (0..chunk.len()).filter_map(|row| layout.address(&chunk, row)) {
+            written.insert(&address.key, address.member.as_deref());
         }
     }
     Ok(())
@@ -351,9 +355,13 @@ impl<H: Redis + Log> Retire for RedisSink<H> {
             if !keep_data {
                 let (owner, foreign) = store.removable(true)?;
                 let mut write = Write::begin(store, Some(expected), expected)?;
-                sweep(&mut write, &owner.owned, &owner.layouts(&current), |key| {
-                    foreign.iter().any(|other| other.matches(key))
-                })?;
+                sweep(
+                    &mut write,
+                    &owner.owned,
+                    &owner.layouts(&current),
+                    &[],
+                    |key, _| foreign.iter().any(|other| other.matches(key)),
+                )?;
                 write.confirm()?;
             }
             store.retire(expected)

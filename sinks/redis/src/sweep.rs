@@ -1,63 +1,41 @@
-//! Finds the sink's keys, and deletes those that belong to no row.
+//! Deletes the sink's keys and members that belong to no row.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use mz_sink_guest::Result;
 use mz_sink_guest::redis::Redis;
 use redis_fence::{
-    Action, Cursor, FULL_SCAN_COUNT, Operation, Pattern, Store, StoredLayout, Write,
+    Action, FULL_SCAN_COUNT, Operation, Pattern, SetKind, StoredLayout, Write, first_cursor,
 };
 
+use crate::layout::Layout;
 use crate::own_keys::own_keys;
+use crate::sets::{MAX_SCAN_COUNT, Members, SetScan, read_members};
 
 /// The digests of this many keys take 64 MiB. A larger snapshot is swept in several passes.
 const KEYS_PER_PASS: u64 = 8 << 20;
 
-pub(crate) fn start() -> Cursor {
-    Some("0".into())
-}
-
-/// The next keys of a pattern, perhaps none; `None` at the end.
-pub(crate) fn scan(
-    store: &Store<impl Redis>,
-    pattern: &Pattern,
-    cursor: &mut Cursor,
-    count: usize,
-) -> Result<Option<Vec<Vec<u8>>>> {
-    let mut keys = store.scan(&pattern.glob(), cursor, count)?;
-    if let Some(keys) = &mut keys {
-        keys.retain(|key| pattern.matches(key));
-    }
-    Ok(keys)
-}
-
-/// Whether a key of the pattern satisfies `is_wanted`.
-pub(crate) fn any_key(
-    store: &Store<impl Redis>,
-    pattern: &Pattern,
-    mut is_wanted: impl FnMut(&[u8]) -> bool,
-) -> Result<bool> {
-    let mut cursor = start();
-    while let Some(keys) = scan(store, pattern, &mut cursor, FULL_SCAN_COUNT)? {
-        if keys.iter().any(|key| is_wanted(key)) {
-            return Ok(true);
-        }
-    }
-    Ok(false)
-}
-
-/// Deletes the keys of the patterns that one of the layouts could have written, except those that `is_live` accepts.
+/// Deletes the keys of the patterns that one of `layouts` could have written, unless `is_live` accepts them
+/// without a member. From the sets of the `reloaded` views, it removes only the members that `is_live` refuses.
 pub(crate) fn sweep(
     write: &mut Write<impl Redis>,
     patterns: &[Pattern],
     layouts: &[StoredLayout],
-    is_live: impl Fn(&[u8]) -> bool,
+    reloaded: &[&Layout],
+    is_live: impl Fn(&[u8], Option<&[u8]>) -> bool,
 ) -> Result {
     write.flush()?;
     for pattern in patterns {
-        let mut cursor = start();
-        while let Some(mut keys) = scan(write.store, pattern, &mut cursor, FULL_SCAN_COUNT)? {
-            keys.retain(|key| !is_live(key));
+        let mut cursor = first_cursor();
+        while let Some(mut keys) = write.store.scan(pattern, &mut cursor, FULL_SCAN_COUNT)? {
+            for layout in reloaded {
+                if let Some(set) = layout.format.set() {
+                    let sets = keys.extract_if(.., |key| layout.pattern.matches(key));
+                    let scans = sets.map(SetScan::start).collect();
+                    keys.extend(sweep_members(write, set.kind(), scans, &is_live)?);
+                }
+            }
+            keys.retain(|key| !is_live(key, None));
             for key in own_keys(write.store, layouts, keys)? {
                 write.push(Operation::new(key, Action::Delete))?;
             }
@@ -66,7 +44,32 @@ pub(crate) fn sweep(
     Ok(())
 }
 
-/// The keys of a snapshot that fall into one pass, as 64-bit digests. A collision can only keep a stale key.
+/// Removes the members that `is_live` refuses, and returns the keys that have another type than `kind`.
+fn sweep_members(
+    write: &mut Write<impl Redis>,
+    kind: SetKind,
+    mut scans: Vec<SetScan>,
+    is_live: impl Fn(&[u8], Option<&[u8]>) -> bool,
+) -> Result<Vec<Vec<u8>>> {
+    let mut other_keys = Vec::new();
+    while !scans.is_empty() {
+        let pages = read_members(write.store, kind, &mut scans, 10 * MAX_SCAN_COUNT)?;
+        for Members { key, entries } in pages {
+            let Some(entries) = entries else {
+                other_keys.push(key);
+                continue;
+            };
+            for [member, _] in entries {
+                if !is_live(&key, Some(&member)) {
+                    write.push(Operation::new(key.clone(), Action::Remove(kind, member)))?;
+                }
+            }
+        }
+    }
+    Ok(other_keys)
+}
+
+/// The keys and members of a snapshot that fall into one pass, as 64-bit digests. A collision can only keep a stale key.
 pub(crate) struct WrittenKeys<'a> {
     /// Differs between attempts, so that no row can be made to collide.
     seed: &'a str,
@@ -90,14 +93,14 @@ impl<'a> WrittenKeys<'a> {
     }
 
     /// `None` for a key of another pass.
-    fn digest(&self, key: &[u8]) -> Option<u64> {
+    fn digest(&self, key: &[u8], member: Option<&[u8]>) -> Option<u64> {
         let mut hasher = DefaultHasher::new();
-        (self.seed, key).hash(&mut hasher);
+        (self.seed, key, member).hash(&mut hasher);
         Some(hasher.finish()).filter(|digest| digest % self.passes == self.pass)
     }
 
-    pub fn insert(&mut self, key: &[u8]) {
-        self.digests.extend(self.digest(key));
+    pub fn insert(&mut self, key: &[u8], member: Option<&[u8]>) {
+        self.digests.extend(self.digest(key, member));
     }
 
     /// Ends the inserts of this pass.
@@ -105,9 +108,9 @@ impl<'a> WrittenKeys<'a> {
         self.digests.sort_unstable();
     }
 
-    /// Whether this pass must keep a key.
-    pub fn keeps(&self, key: &[u8]) -> bool {
-        self.digest(key)
+    /// Whether this pass must keep a key, or a member of a set.
+    pub fn keeps(&self, key: &[u8], member: Option<&[u8]>) -> bool {
+        self.digest(key, member)
             .is_none_or(|digest| self.digests.binary_search(&digest).is_ok())
     }
 
@@ -128,10 +131,10 @@ mod tests {
         let mut stored: Vec<u8> = (0..200).collect();
         let mut written = WrittenKeys::with_passes("seed", 3);
         loop {
-            (0..100).for_each(|key| written.insert(&[key]));
+            (0..100).for_each(|key| written.insert(&[key], None));
             written.seal();
             assert!(written.digests.len() < 60);
-            stored.retain(|key| written.keeps(&[*key]));
+            stored.retain(|key| written.keeps(&[*key], None));
             if !written.next_pass() {
                 break;
             }

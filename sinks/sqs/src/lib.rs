@@ -2,12 +2,15 @@
 //!
 //! This crate has the wire format. Order, batching and retries are in [`mz_sink_guest::queue`].
 
+use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
 
 use mz_sink_guest::delivery::Snapshot;
 use mz_sink_guest::event_format::{Change, EventFormat};
+use mz_sink_guest::json_text::push_quoted;
 use mz_sink_guest::queue::{
-    Limits, Message, Options, Outcomes, Packing, Queue, key_digest, split_url,
+    Limits, Message, Metadata, MetadataRules, MetadataSettings, Options, Outcomes, Packing, Queue,
+    TextRule, key_digest, split_url,
 };
 use mz_sink_guest::wording::warning;
 use mz_sink_guest::{Error, Failure, Http, Request, Response, Result};
@@ -57,6 +60,14 @@ pub struct Settings {
     /// An event with more bytes of JSON becomes a dead letter. By default, only the service's limit applies.
     #[schemars(range(min = 1))]
     max_bytes: Option<usize>,
+    /// Further message attributes, with columns in braces, such as `{ tenant = "{tenant}" }`.
+    #[serde(default)]
+    attributes: BTreeMap<String, String>,
+    /// The message group, with columns in braces, such as `{customer_id}`. By default, each key has its own.
+    message_group: Option<String>,
+    /// Set by the host to the value of `source.envelope`.
+    #[schemars(extend("readOnly" = true))]
+    source_envelope: Option<String>,
 }
 
 fn default_signing() -> String {
@@ -65,6 +76,28 @@ fn default_signing() -> String {
 
 fn default_in_flight() -> NonZeroUsize {
     const { NonZeroUsize::new(16).expect("not zero") }
+}
+
+/// Whether `name` can be that of a message attribute, by the guide "Amazon SQS message metadata".
+fn is_attribute_name(name: &str) -> bool {
+    let folded = name.to_ascii_lowercase();
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || "_-.".contains(c);
+    name.len() <= 256
+        && name.chars().all(is_allowed)
+        && !name.split('.').any(str::is_empty)
+        && !folded.starts_with("aws.")
+        && !folded.starts_with("amazon.")
+}
+
+fn is_attribute_value(value: &str) -> bool {
+    let is_refused = |c: char| {
+        matches!(c, '\u{fffe}' | '\u{ffff}') || (c < ' ' && !matches!(c, '\t' | '\n' | '\r'))
+    };
+    !value.is_empty() && !value.contains(is_refused)
+}
+
+fn is_group(group: &str) -> bool {
+    (1..=128).contains(&group.len()) && group.bytes().all(|byte| byte.is_ascii_graphic())
 }
 
 impl Settings {
@@ -105,6 +138,25 @@ impl Queue for Settings {
         request_bytes: MAX_BYTES,
         message_bytes: MAX_BYTES,
     };
+    const METADATA: MetadataRules = MetadataRules {
+        group_setting: "sink.message_group",
+        own_attributes: &["view", "op", "idempotency_key"],
+        max_attributes: 10,
+        name: TextRule {
+            accepts: is_attribute_name,
+            wording: "a name has up to 256 ASCII letters, digits, `_`, `-` and single inner dots, and \
+                      begins with neither `AWS.` nor `Amazon.`",
+        },
+        value: TextRule {
+            accepts: is_attribute_value,
+            wording: "SQS refuses an attribute that is empty or has a control character",
+        },
+        group: TextRule {
+            accepts: is_group,
+            wording: "a message group has 1 to 128 ASCII letters, digits and punctuation marks, and \
+                      no space",
+        },
+    };
 
     fn options(&self) -> Result<Options> {
         if split_url(&self.queue_url).is_none_or(|(_, path)| path.is_empty() || path.ends_with('/'))
@@ -122,7 +174,20 @@ impl Queue for Settings {
         })
     }
 
-    fn message(&self, change: &Change, mut body: String) -> Result<Message> {
+    fn metadata(&self) -> MetadataSettings<'_> {
+        MetadataSettings {
+            attributes: &self.attributes,
+            group: self.message_group.as_deref(),
+            is_diff: self.source_envelope.as_deref() == Some("diff"),
+        }
+    }
+
+    fn message(
+        &self,
+        change: &Change,
+        mut body: String,
+        metadata: &Metadata<'_>,
+    ) -> Result<Message> {
         // SQS refuses these two and most control characters, which JSON has escaped already.
         for (character, escape) in [("\u{fffe}", r"\ufffe"), ("\u{ffff}", r"\uffff")] {
             if body.contains(character) {
@@ -130,28 +195,40 @@ impl Queue for Settings {
             }
         }
         let id = change.position;
-        let view = &change.view.name;
-        let op = change.op.name();
         let key = &change.idempotency_key;
-        let attributes = ["view", view, "op", op, "idempotency_key", key];
-        let size = body.len() + attributes.map(str::len).iter().sum::<usize>() + 3 * "String".len();
-        // A standard queue keeps no order, so a view without a key need not be sent row by row.
-        let group = if self.is_fifo() || !change.view.key.is_empty() {
-            hex::encode(key_digest(change))
-        } else {
-            key.clone()
-        };
-        let fifo = if self.is_fifo() {
-            format!(r#","MessageGroupId":"{group}","MessageDeduplicationId":"{key}""#)
-        } else {
-            String::new()
-        };
+        let own = [
+            ("view", change.view.name.as_str()),
+            ("op", change.op.name()),
+            ("idempotency_key", key),
+        ];
+        let added = metadata.attributes.iter();
+        let added = added.map(|(name, value)| (*name, value.as_str()));
+        let mut size = body.len();
         let body = serde_json::to_string(&body)?;
-        let view = serde_json::to_string(view)?;
-        let string = r#""DataType":"String","StringValue""#;
-        let entry = format!(
-            r#"{{"Id":"{id}","MessageBody":{body},"MessageAttributes":{{"view":{{{string}:{view}}},"op":{{{string}:"{op}"}},"idempotency_key":{{{string}:"{key}"}}}}{fifo}}}"#
-        );
+        let mut entry = format!(r#"{{"Id":"{id}","MessageBody":{body},"MessageAttributes":{{"#);
+        for (name, value) in own.into_iter().chain(added) {
+            size += name.len() + "String".len() + value.len();
+            entry.extend(["\"", name, r#"":{"DataType":"String","StringValue":"#]);
+            push_quoted(value, &mut entry);
+            entry.push_str("},");
+        }
+        entry.pop();
+        entry.push('}');
+        let group = match &metadata.group {
+            // The rows of a snapshot have no order, so they need not wait for each other.
+            Some(group) if self.is_fifo() && !change.is_snapshot => group.clone(),
+            // A standard queue keeps no order, so a view without a key need not be sent row by row.
+            _ if !self.is_fifo() && change.view.key.is_empty() => key.clone(),
+            _ => hex::encode(key_digest(change)),
+        };
+        if self.is_fifo() || metadata.group.is_some() {
+            entry.push_str(r#","MessageGroupId":"#);
+            push_quoted(metadata.group.as_ref().unwrap_or(&group), &mut entry);
+        }
+        if self.is_fifo() {
+            entry.extend([r#","MessageDeduplicationId":""#, key, "\""]);
+        }
+        entry.push('}');
         Ok(Message { group, entry, size })
     }
 

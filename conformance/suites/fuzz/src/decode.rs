@@ -87,6 +87,7 @@ pub fn run(data: &[u8]) {
         name: "v".into(),
         columns,
         key,
+        joined: 0,
     };
     let Ok(decoder) = Decoder::new(&view, envelope, &names) else {
         return;
@@ -125,6 +126,7 @@ pub fn run(data: &[u8]) {
                     ..column.clone()
                 }],
                 key: Vec::new(),
+                joined: 0,
             };
             let names = ["mz_timestamp", "mz_progressed", "mz_diff", "x"].map(String::from);
             let decoder = Decoder::new(&one, Envelope::Diff, &names).expect("it has a column");

@@ -127,6 +127,7 @@ pub fn run(data: &[u8]) {
             column("v", ColumnType::Text),
         ],
         key: vec![0],
+        joined: 0,
     };
     let names = ["mz_timestamp", "mz_progressed", "mz_state", "k", "v"].map(String::from);
     let decoder = Decoder::new(&view, Envelope::Upsert, &names).expect("the view has these");

@@ -109,6 +109,7 @@ pub(crate) fn entry(sink_id: &str, letter: &Letter) -> Option<Entry> {
         name: view_name(letter.view),
         key: layout.key().iter().filter_map(at).collect(),
         columns,
+        joined: 0,
     };
     let texts = BTreeMap::from([
         ("id".to_owned(), Some(letter.key.id.to_string())),

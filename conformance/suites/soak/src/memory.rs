@@ -164,6 +164,7 @@ fn view() -> View {
             column("name", ColumnType::Text),
         ],
         key: vec![0],
+        joined: 0,
     }
 }
 

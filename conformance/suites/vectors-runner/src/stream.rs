@@ -60,6 +60,7 @@ pub(crate) fn value(input: ServerText) -> Result<Value, String> {
         name: "v".into(),
         columns: vec![column("x", ty.clone(), true)],
         key: Vec::new(),
+        joined: 0,
     };
     let names = names(["mz_timestamp", "mz_progressed", "mz_diff", "x"]);
     let decoder = Decoder::new(&view, Envelope::Diff, &names).map_err(|found| found.to_string())?;
@@ -106,6 +107,7 @@ pub(crate) fn typed_value(input: ServerText) -> Result<Value, String> {
         name: "v".into(),
         columns: vec![column("x", ty.clone(), true)],
         key: Vec::new(),
+        joined: 0,
     };
     let data = &mut empty(&view).columns[0];
     text::push(&mut data.values, &ty, input.text.as_bytes()).ok_or("the text is invalid")?;
@@ -156,6 +158,7 @@ pub(crate) fn view(columns: &[InputColumn], key: &[String]) -> Result<View, Stri
         name: "v".into(),
         key: key.iter().map(position).collect::<Result<_, _>>()?,
         columns: columns.iter().map(held).collect(),
+        joined: 0,
     })
 }
 
@@ -212,6 +215,7 @@ fn keyed_view() -> View {
             column("v", ColumnType::Text, true),
         ],
         key: vec![0],
+        joined: 0,
     }
 }
 

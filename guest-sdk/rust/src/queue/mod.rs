@@ -9,6 +9,7 @@
 //! A [`Queue`] knows only its service's wire format and limits. The host keeps the checkpoint.
 
 mod backlog;
+mod metadata;
 mod publisher;
 
 use std::num::NonZeroUsize;
@@ -26,6 +27,8 @@ use crate::{
     Batch, Context, Description, Diagnose, Error, Failure, Http, Level, Request, Response, Result,
     Sink,
 };
+use metadata::ViewMetadata;
+pub use metadata::{Metadata, MetadataRules, MetadataSettings, TextRule};
 use publisher::Publisher;
 
 /// The maximum length of a view name, chosen to leave room within the 1,024 bytes of a Pub/Sub
@@ -38,12 +41,17 @@ pub trait Queue: DeserializeOwned + JsonSchema {
     const NAME: &str;
     /// The service's limits on a request.
     const LIMITS: Limits;
+    /// The service's rules for attributes and ordering groups.
+    const METADATA: MetadataRules;
 
     /// Validates the settings, and returns the options that are common to all queues.
     fn options(&self) -> Result<Options>;
 
+    /// Returns the settings that take attributes and the ordering group from columns.
+    fn metadata(&self) -> MetadataSettings<'_>;
+
     /// Encodes a change as a message. `body` is the change's JSON.
-    fn message(&self, change: &Change, body: String) -> Result<Message>;
+    fn message(&self, change: &Change, body: String, metadata: &Metadata<'_>) -> Result<Message>;
 
     /// Builds the request that sends `entries`, a comma-separated list of [`Message::entry`]
     /// values.
@@ -139,6 +147,8 @@ pub struct QueueSink<H, Q> {
     host: H,
     context: Context<Q>,
     options: Options,
+    /// The templates of each view.
+    metadata: Vec<ViewMetadata>,
     progress: Progress,
 }
 
@@ -164,10 +174,15 @@ impl<H: Host, Q: Queue> Sink for QueueSink<H, Q> {
                  characters"
             )));
         }
+        let settings = context.config.metadata();
+        let has_previous_rows = options.event_format != EventFormat::Plain;
+        let metadata =
+            ViewMetadata::of_views(&settings, &Q::METADATA, &context.views, has_previous_rows)?;
         let sink = Self {
             host,
             context,
             options,
+            metadata,
             progress: Progress::default(),
         };
         Ok((sink, None))

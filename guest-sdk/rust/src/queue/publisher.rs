@@ -1,7 +1,11 @@
 //! Encodes the rows of one batch, and feeds them to the delivery engine.
 
+use std::collections::HashMap;
+use std::rc::Rc;
+
 use super::backlog::{Backlog, Pending};
-use super::{Options, Outcome, Outcomes, Queue, QueueSink};
+use super::metadata::ViewMetadata;
+use super::{Options, Outcome, Outcomes, Queue, QueueSink, key_digest};
 use crate::delivery::{Delivery, EventReader, RetryMode, RowId, Transport, Verdict};
 use crate::documents::Host;
 use crate::{Batch, Failure, Request, Response, Result, TypedRow, typed_rows};
@@ -9,6 +13,9 @@ use crate::{Batch, Failure, Request, Response, Result, TypedRow, typed_rows};
 /// The size of one pull from the batch. It is small so that encoding overlaps with the requests in
 /// flight.
 const PULL_BYTES: u32 = 64 << 10;
+
+/// Bounds the memory of [`Publisher::groups`].
+const MAX_TRACKED_KEYS: usize = 1 << 16;
 
 struct QueueTransport<'a, Q> {
     queue: &'a Q,
@@ -48,8 +55,11 @@ impl<Q: Queue> Transport for QueueTransport<'_, Q> {
 pub(super) struct Publisher<'a, H: Host, Q: Queue> {
     queue: &'a Q,
     options: Options,
+    metadata: &'a [ViewMetadata],
     reader: EventReader<'a>,
     backlog: Backlog,
+    /// The group of each key that may have a message on its way, if columns choose the group.
+    groups: HashMap<[u8; 32], Rc<str>>,
     delivery: Delivery<'a, H, QueueTransport<'a, Q>>,
 }
 
@@ -73,7 +83,9 @@ impl<'a, H: Host, Q: Queue> Publisher<'a, H, Q> {
         Self {
             queue,
             options,
+            metadata: &sink.metadata,
             backlog: Backlog::new(Q::LIMITS, in_flight),
+            groups: HashMap::new(),
             delivery: Delivery::new(&sink.host, transport, batch, &reader, &mut sink.progress),
             reader,
         }
@@ -81,15 +93,15 @@ impl<'a, H: Host, Q: Queue> Publisher<'a, H, Q> {
 
     /// Publishes the batch, and succeeds once every row is accepted, rejected or ignored.
     pub fn run(mut self) -> Result {
-        if let Err(error) = self.publish() {
+        if let Err(error) = self.publish(true) {
             self.delivery.abort();
             return Err(error);
         }
         self.delivery.finish()
     }
 
-    fn publish(&mut self) -> Result {
-        let mut has_rows = true;
+    /// Sends the backlog and, if `has_rows`, the rest of the batch.
+    fn publish(&mut self, mut has_rows: bool) -> Result {
         loop {
             let has_slot = self.delivery.has_free_slot();
             let can_pull = has_rows && !self.backlog.is_full(self.delivery.bytes_in_flight());
@@ -132,18 +144,42 @@ impl<'a, H: Host, Q: Queue> Publisher<'a, H, Q> {
         if self.options.max_bytes.is_some_and(|max| body.len() > max) {
             return self.reject_oversized(row.position, id, body.len(), "sink.max_bytes");
         }
-        let message = self.queue.message(&change, body)?;
+        let views = self.metadata;
+        let metadata = match views[row.view].of_row(row.row.get(), &Q::METADATA) {
+            Ok(metadata) => metadata,
+            Err(why) => return self.delivery.reject(id, row.position, &why),
+        };
+        let message = self.queue.message(&change, body, &metadata)?;
         if message.size > Q::LIMITS.message_bytes {
             let limit = format!("the service's limit of {}", Q::LIMITS.message_bytes);
             return self.reject_oversized(row.position, id, message.size, &limit);
         }
+        let group = Rc::from(message.group);
+        if metadata.group.is_some() {
+            self.keep_key_order(key_digest(&change), &group)?;
+        }
         self.backlog.push(Pending {
             id,
             position: row.position,
-            group: message.group.into(),
+            group,
             entry: message.entry,
             size: message.size,
         });
+        Ok(())
+    }
+
+    /// Waits for all earlier messages if one of them has this key and another group, because groups are sent
+    /// concurrently.
+    fn keep_key_order(&mut self, key: [u8; 32], group: &Rc<str>) -> Result {
+        let has_moved = self
+            .groups
+            .get(&key)
+            .is_some_and(|earlier| earlier != group);
+        if has_moved || self.groups.len() == MAX_TRACKED_KEYS {
+            self.publish(false)?;
+            self.groups.clear();
+        }
+        self.groups.insert(key, group.clone());
         Ok(())
     }
 

@@ -26,6 +26,7 @@ pub fn text(epoch: u64, worker: &str) -> String {
             envelope: Envelope::Diff,
             key: Vec::new(),
             columns: Vec::new(),
+            joined: 0,
         }],
     };
     checkpoint.encode().unwrap()

@@ -135,6 +135,7 @@ mod tests {
             key: vec!["tenant".into(), "id".into()],
             columns: Vec::new(),
             needs_snapshot: false,
+            joined: 0,
         };
         let mut annotations = Annotations::default();
         let views = vec![view];

@@ -186,6 +186,13 @@ pub enum CatalogError {
         /// The value that the checkpoint records.
         then: String,
     },
+    /// Other columns choose the destination of a view's rows than when the checkpoint was written.
+    RoutingChanged {
+        /// The name of the view.
+        view: String,
+        /// A column that has begun to choose the destination.
+        added: Option<String>,
+    },
     /// The object has its own timeline, so its timestamps cannot be compared with those of the
     /// other views.
     OwnTimeline(String),

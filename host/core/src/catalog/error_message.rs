@@ -263,6 +263,18 @@ impl CatalogError {
                 }
                 problem.advise_with(REVERT, [resnapshot()])
             }
+            Self::RoutingChanged { view, added: Some(column) } => Message::new(format!(
+                "{{{column}}} in the sink's settings would route the rows of {view:?} by that column, \
+                 but they were not written that way"
+            ))
+            .advise_with(
+                "to route them, run {}. If the braces are part of the present name, write {}",
+                [resnapshot(), text(format!("{{{{{column}}}}}"))],
+            ),
+            Self::RoutingChanged { view, added: None } => Message::new(format!(
+                "the rows of {view:?} were routed by other columns than the sink's settings name in braces"
+            ))
+            .advise_with(REVERT, [resnapshot()]),
             Self::OwnTimeline(name) => Message::new(format!(
                 "{name} gets its timestamps from a source with ENVELOPE MATERIALIZE, so it cannot be \
                  read together with other objects"

@@ -193,12 +193,19 @@ pub fn check_identity(then: &ViewIdentity, now: &ViewIdentity) -> Result<(), Cat
             difference: format!("the key is now {:?} instead of {:?}", now.key, then.key),
         });
     }
-    if then.key != now.key {
+    if then.own_key() != now.own_key() {
         return changed(
             "source.key",
-            format!("{:?}", now.key),
-            format!("{:?}", then.key),
+            format!("{:?}", now.own_key()),
+            format!("{:?}", then.own_key()),
         );
+    }
+    if then.key != now.key {
+        let added = now.key.iter().find(|column| !then.key.contains(column));
+        return Err(CatalogError::RoutingChanged {
+            view: now.name.clone(),
+            added: added.cloned(),
+        });
     }
     if !are_same_columns(&then.columns, &now.columns) {
         let show = |only: &[(String, String)], not: &[(String, String)]| {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use mz_sink_message::Message;
 
-use super::{CatalogError, LookUpResult, ResolvedObject, Table};
+use super::{CatalogError, LookUpResult, ResolvedObject, Routing, Table};
 use crate::declared::DeclaredColumns;
 use crate::statements::literals;
 use crate::view_identity::view_shard;
@@ -142,6 +142,7 @@ impl ObjectRef {
             needs_element_types: false,
             declaration: None,
             takes_constant_key: false,
+            routing: Arc::default(),
         })
     }
 }
@@ -159,6 +160,8 @@ pub struct ObjectName {
     pub(crate) declaration: Option<Arc<DeclaredColumns>>,
     /// Whether the sink accepts the constant key. The lookup copies this too.
     pub(crate) takes_constant_key: bool,
+    /// The sink's settings that add columns to the key. The lookup copies them too.
+    pub(crate) routing: Arc<Routing>,
 }
 
 impl ObjectName {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{CatalogError, Object, ObjectName, SINGLETON_KEY, Table};
+use super::{CatalogError, Object, ObjectName, Routing, SINGLETON_KEY, Table};
 use crate::declared::DeclaredColumns;
 use crate::types::{CLOSED, Envelope, Frontier, View};
 
@@ -50,6 +50,8 @@ pub struct ResolvedObject {
     declaration: Option<Arc<DeclaredColumns>>,
     /// Whether the sink accepts the constant key.
     pub(super) takes_constant_key: bool,
+    /// The sink's settings that add columns to the key.
+    pub(super) routing: Arc<Routing>,
 }
 
 impl ResolvedObject {
@@ -66,6 +68,7 @@ impl ResolvedObject {
             stored_inputs: Vec::new(),
             declaration: None,
             takes_constant_key: false,
+            routing: Arc::default(),
         }
     }
 
@@ -105,6 +108,7 @@ impl ResolvedObject {
     /// Makes [`Self::view`] follow what the sink that reads `name` declares about its key and columns.
     pub(super) fn adapt_to(&mut self, name: &ObjectName) {
         self.takes_constant_key = name.takes_constant_key;
+        self.routing.clone_from(&name.routing);
         let Some(declaration) = &name.declaration else {
             return;
         };
@@ -196,9 +200,8 @@ impl ResolvedObject {
         Some(best.iter().map(|at| column(at).name.clone()).collect())
     }
 
-    /// Builds the [`View`] that a sink sees. With the upsert envelope, an empty `key` defaults to
-    /// [`Self::proved_key`]. For an object with at most one row, a sink that declares `mz:singleton-key`
-    /// gets an added constant column instead.
+    /// Builds the [`View`] that a sink sees: [`Self::whole_view`], with only the columns that the sink
+    /// declares.
     ///
     /// # Errors
     /// Returns the same errors as [`Object::view`], or if the object lacks a column that the sink
@@ -209,16 +212,39 @@ impl ResolvedObject {
         key: &[String],
         envelope: Envelope,
     ) -> Result<View, CatalogError> {
-        let name = name.unwrap_or(&self.object.full_name[2]);
-        let infers = key.is_empty() && envelope == Envelope::Upsert;
-        let inferred = if infers { self.inferred_key() } else { None };
-        let key = inferred.as_deref().unwrap_or(key);
-        let object = self.object.with_key_column(key);
-        let view = object.view(name, key, envelope)?;
+        let view = self.whole_view(name, key, envelope)?;
         match &self.declaration {
-            Some(declaration) => declaration.project(&object, &view),
+            Some(declaration) => {
+                declaration.project(&self.object.with_key_column(&view.key_names()), &view)
+            }
             None => Ok(view),
         }
+    }
+
+    /// Builds a [`View`] with all columns. With the upsert envelope, an empty `key` defaults to
+    /// [`Self::inferred_key`], and the sink's `mz:routing` can extend or replace the key.
+    ///
+    /// # Errors
+    /// Returns the same errors as [`Object::view`].
+    pub fn whole_view(
+        &self,
+        name: Option<&str>,
+        key: &[String],
+        envelope: Envelope,
+    ) -> Result<View, CatalogError> {
+        let name = name.unwrap_or(&self.object.full_name[2]);
+        if envelope != Envelope::Upsert {
+            return self.object.with_key_column(key).view(name, key, envelope);
+        }
+        let key = match self.routing.member_key(name, &self.object) {
+            Some(member_key) => member_key,
+            None if key.is_empty() => self.inferred_key().unwrap_or_default(),
+            None => key.to_vec(),
+        };
+        let object = self.object.with_key_column(&key);
+        let mut view = object.view(name, &key, envelope)?;
+        self.routing.join(&mut view, &self.object);
+        Ok(view)
     }
 }
 

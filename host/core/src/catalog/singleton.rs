@@ -26,7 +26,7 @@ const MAX_SINGLE_ALTERNATIVES: usize = 8;
 impl ViewIdentity {
     /// Returns whether this view had the constant key, and `now` is another object with its own key.
     pub(crate) fn outgrew_constant_key(&self, now: &Self) -> bool {
-        self.key == [SINGLETON_KEY]
+        self.own_key() == [SINGLETON_KEY]
             && (&self.id, &self.shard) != (&now.id, &now.shard)
             && !now.key.is_empty()
             && now.columns.iter().all(|(name, _)| name != SINGLETON_KEY)
@@ -34,9 +34,10 @@ impl ViewIdentity {
 }
 
 impl Object {
-    /// Returns whether `key` is the constant key, rather than a column of this object.
+    /// Returns whether `key` begins with the constant key, rather than a column of this object.
     fn lacks_constant(&self, key: &[String]) -> bool {
-        key == [SINGLETON_KEY] && self.column_position(SINGLETON_KEY).is_none()
+        key.first().is_some_and(|first| first == SINGLETON_KEY)
+            && self.column_position(SINGLETON_KEY).is_none()
     }
 
     /// Returns this object with the columns that a sink with this `key` reads.
@@ -132,8 +133,12 @@ impl EarlierKey<'_> {
             return None;
         }
         let key = match self {
-            Self::Recorded(views) => views.iter().find(|view| view.name == name)?.key.clone(),
-            Self::Claimed(views) => views.iter().find(|view| view.name == name)?.key_names(),
+            Self::Recorded(views) => views
+                .iter()
+                .find(|view| view.name == name)?
+                .own_key()
+                .to_vec(),
+            Self::Claimed(views) => views.iter().find(|view| view.name == name)?.own_key_names(),
             Self::Assumed => found.proved_key()?,
         };
         let object = found.object.with_key_column(&key);

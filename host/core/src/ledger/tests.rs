@@ -74,6 +74,7 @@ fn view(columns: &[(&str, ColumnType)]) -> View {
         name: "v".into(),
         columns: columns.iter().map(column).collect(),
         key: vec![0],
+        joined: 0,
     }
 }
 

@@ -22,6 +22,7 @@ fn view(key: &[usize]) -> View {
             column("v", ColumnType::Text),
         ],
         key: key.into(),
+        joined: 0,
     }
 }
 

@@ -42,7 +42,11 @@ impl Forecast<'_> {
     }
 
     /// Returns the error for an omitted snapshot that cannot be repeated.
-    pub(crate) fn interrupted(&self, view: usize, view_error: Option<Box<ServerError>>) -> CatalogError {
+    pub(crate) fn interrupted(
+        &self,
+        view: usize,
+        view_error: Option<Box<ServerError>>,
+    ) -> CatalogError {
         CatalogError::OmissionInterrupted {
             object: self.objects[view].object.name(),
             view_error,

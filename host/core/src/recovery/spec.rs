@@ -180,6 +180,7 @@ impl SinkSpec {
             let mut name = object.parse()?.with_element_types(needs_elements);
             name.declaration.clone_from(&schema.columns);
             name.takes_constant_key = schema.takes_constant_key();
+            name.routing.clone_from(&schema.routing);
             Ok(name)
         };
         self.objects.iter().map(parse).collect()

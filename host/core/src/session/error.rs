@@ -212,6 +212,7 @@ impl SessionError {
                 CatalogError::SnapshotPending(_) => "snapshot-pending",
                 CatalogError::Replaced { .. } | CatalogError::GoesOn(_) => "object-replaced",
                 CatalogError::ConfigurationChanged { .. }
+                | CatalogError::RoutingChanged { .. }
                 | CatalogError::OtherViews { .. }
                 | CatalogError::OtherInputs(_)
                 | CatalogError::SameName(_) => "configuration-changed",

@@ -69,6 +69,7 @@ fn reader(letters: Arc<RejectedIds>) -> BatchReader {
             nullable: false,
         }],
         key: vec![0],
+        joined: 0,
     };
     let write = Write {
         info: BatchInfo {

@@ -424,6 +424,7 @@ mod tests {
             name: "v".into(),
             columns: Vec::new(),
             key: Vec::new(),
+            joined: 0,
         };
         let form = Form::new(&view, Envelope::Diff, "[]").map_err(io::Error::other)?;
         let rejected = Rejections::new(&form, []);

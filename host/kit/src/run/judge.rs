@@ -416,6 +416,7 @@ mod tests {
             name: "v".into(),
             columns: ["k", "a", "b"].map(column).into(),
             key: vec![0],
+            joined: 0,
         };
         let form = Form::new(&view, Envelope::Upsert, "[]").expect("a form");
         let page = r#"[{"k":"1","a":"x","b":"y"},{"k":"1","a":"x","b":null}]"#;

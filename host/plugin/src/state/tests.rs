@@ -96,6 +96,7 @@ fn lent(names: &[String], ty: ColumnType, values: Values, rows: usize) -> (State
         name: "orders".to_owned(),
         columns,
         key: vec![0],
+        joined: 0,
     };
     state.set_views(vec![RowWriter::new(&view, false)]);
     let handle = lend(&mut state, chunk, Refusals::default());

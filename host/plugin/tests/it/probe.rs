@@ -430,6 +430,7 @@ fn recorded() -> (View, Chunk) {
         name: "ty".to_owned(),
         columns,
         key: Vec::new(),
+        joined: 0,
     };
     let decoder = Decoder::new(&view, Envelope::Diff, &names).expect("a decoder");
     let mut chunk = Chunk::new(0, view.columns.iter().map(|c| &c.ty));

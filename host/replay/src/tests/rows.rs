@@ -66,6 +66,7 @@ pub(crate) fn view(types: [ColumnType; 2]) -> View {
         name: "t".into(),
         columns: vec![column("id", a, false), column("name", b, true)],
         key: vec![0],
+        joined: 0,
     }
 }
 

@@ -48,15 +48,13 @@ pub fn fitness(object: &Object, kind: &str, config: &SessionConfig) -> Vec<Findi
 /// # Errors
 /// Returns an error finding if the key is missing or names an unknown column.
 pub fn view(
-    object: &Object,
+    found: &ResolvedObject,
     configured: &ViewConfig,
     config: &SessionConfig,
 ) -> Result<(View, Option<Finding>), Finding> {
-    let name = object.name();
-    let called = configured.name.as_ref().unwrap_or(&object.full_name[2]);
-    let view = object
-        .with_key_column(&configured.key)
-        .view(called, &configured.key, config.envelope)
+    let name = found.object.name();
+    let view = found
+        .whole_view(configured.name.as_deref(), &configured.key, config.envelope)
         .map_err(|error| Finding::new("key", &name, Level::Error, error.message()))?;
     let nullable = view.key.iter().map(|i| &view.columns[*i]);
     let nullable: Vec<_> = nullable

@@ -69,7 +69,7 @@ pub(super) async fn check(
     let mut with_keys = Vec::new();
     let mut views = Vec::new();
     for (at, result) in results.into_iter().enumerate() {
-        let mut configured = session.views[at].clone();
+        let configured = &session.views[at];
         let mut found = match result {
             Ok(found) => found,
             Err(error) => {
@@ -91,23 +91,22 @@ pub(super) async fn check(
             support = RetentionSupport::from_probe(&source.run(&probe).await);
         }
         report.extend(check_history(&forecast, &found, support))?;
-        let relies_on_key = spec.relies_on_key(session, &configured);
+        let relies_on_key = spec.relies_on_key(session, configured);
         if relies_on_key {
             // An error from `prove_keys` matters only if no key is configured, because a configured
             // key needs no proof.
             let proved = look_up::prove_keys(source, &mut found).await;
-            if configured.key.is_empty() {
-                if let Err(error) = proved {
-                    // Report the error without a remedy. The remedy depends on the policy, and the
-                    // `subscribe` check reports it.
-                    let cause = error.cause();
-                    report.add(Finding::new("key", &object.name(), Level::Error, cause))?;
-                    continue;
-                }
-                configured.key = found.inferred_key().unwrap_or_default();
+            if configured.key.is_empty()
+                && let Err(error) = proved
+            {
+                // Report the error without a remedy. The remedy depends on the policy, and the
+                // `subscribe` check reports it.
+                let cause = error.cause();
+                report.add(Finding::new("key", &object.name(), Level::Error, cause))?;
+                continue;
             }
         }
-        match check::view(&object, &configured, session) {
+        match check::view(&found, configured, session) {
             Err(finding) => report.add(finding)?,
             Ok((view, finding)) => {
                 if relies_on_key {
@@ -117,7 +116,7 @@ pub(super) async fn check(
                         key(source, &object, &view, session).await
                     };
                     report.add(key)?;
-                    report.add(check::check_key(spec, &found, &configured.key))?;
+                    report.add(check::check_key(spec, &found, &view.key_names()))?;
                 }
                 report.extend(finding)?;
                 views.extend(declared_view(&found, view, session, spec, report)?);
@@ -141,7 +140,7 @@ fn declared_view(
         return Ok(Some(whole));
     };
     let name = found.object.name();
-    let view = found.view(Some(&whole.name), &whole.key_names(), session.envelope);
+    let view = found.view(Some(&whole.name), &whole.own_key_names(), session.envelope);
     report.add(
         match view.as_ref().map(|view| declaration.null_warning(view)) {
             Ok(None) => Finding::ok("columns", &name, "has the columns that the sink declares"),

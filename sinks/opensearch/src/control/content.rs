@@ -1,6 +1,6 @@
 //! The fields of the control document.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use mz_sink_guest::View;
 use mz_sink_guest::convergent::{Commit, Incarnations, Retired, Stored};
@@ -9,6 +9,7 @@ use serde_json::{Map, Value, json};
 
 use super::Document;
 use crate::config;
+use crate::partitions::Partitions;
 use crate::restores::IndexState;
 
 /// The largest frontier that readers see, for a view that has ended: JavaScript rounds larger numbers.
@@ -34,7 +35,7 @@ pub(super) struct Content {
     /// See [`Document::former_aliases`].
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     aliases: BTreeMap<String, String>,
-    /// The state of each active index, by the index's name.
+    /// The state of each active index and partition, by the index's name.
     #[serde(default)]
     pub(super) indices: BTreeMap<String, IndexState>,
     /// Whether an index cannot be used any more, and an operator has asked for a snapshot.
@@ -98,7 +99,10 @@ impl Document {
                 at: retired.at_ms,
             });
         let mut indices = self.states.clone();
-        indices.retain(|index, _| next.incarnations.is_active(index));
+        let active_indices = next.incarnations.active.iter().flatten();
+        let partitions = active_indices.flat_map(|index| self.partitions(index).values());
+        let partitions = BTreeSet::from_iter(partitions);
+        indices.retain(|index, _| next.incarnations.is_active(index) || partitions.contains(index));
         let forms = self.next_forms(&active);
         Content {
             checkpoint: next.text.clone(),
@@ -112,6 +116,19 @@ impl Document {
             awaits_snapshot,
             written_at: commit.at_ms,
         }
+    }
+
+    /// The partitions of an index, including the changes that the next commit will store.
+    pub(crate) fn partitions(&self, index: &str) -> &Partitions {
+        static NONE: Partitions = Partitions::new();
+        self.states
+            .get(index)
+            .map_or(&NONE, |state| &state.partitions)
+    }
+
+    /// The partitions of an index in the known document.
+    pub(crate) fn stored_partitions(&self, index: &str) -> Partitions {
+        Partitions::deserialize(&self.stored("indices")[index]["partitions"]).unwrap_or_default()
     }
 
     /// A field of the known document. Null if the field or the document is absent.

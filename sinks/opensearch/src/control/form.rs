@@ -1,6 +1,7 @@
-//! The *form* of a view's documents: the settings `routing` and `rename` that they were written with.
+//! The *form* of a view's documents: the settings `routing` and `rename`, and the columns in `index` or
+//! `alias`, that they were written with.
 //!
-//! With another form, a write would miss the shard of an existing document, or give it other fields. So the
+//! With another form, a write would miss the index or shard of an existing document, or give it other fields. So the
 //! control document records the form of each view, and only a new index gets the configured one.
 
 use mz_sink_guest::{Error, View};
@@ -10,8 +11,12 @@ use super::Document;
 use crate::config::Config;
 
 /// The form that new indices get.
-pub(super) fn configured(config: &Config) -> Value {
-    json!({ "routing": config.routing, "rename": config.rename })
+pub(super) fn configured(config: &Config, routes: Map<String, Value>) -> Value {
+    let mut form = json!({ "routing": config.routing, "rename": config.rename });
+    if !routes.is_empty() {
+        form["routes"] = routes.into();
+    }
+    form
 }
 
 /// The forms of all views, as the control document stores them.
@@ -45,7 +50,18 @@ impl Document {
     /// Fails if the configured form does not fit the stored documents of a view.
     pub(crate) fn check_form(&self, view: usize) -> Result<(), Error> {
         let view = &self.views[view];
-        let Some(stored) = self.stored_form(&view.name) else {
+        let stored = self.stored_form(&view.name);
+        let stored_route = &stored.unwrap_or(&Value::Null)["routes"][&view.name];
+        if *stored_route != self.form["routes"][&view.name] {
+            let message = format!(
+                "the aliases of the values of view `{}` would change, because `index`, `alias` or the \
+                 number of views has",
+                view.name
+            );
+            return Err(Error::permanent("settings-changed", message)
+                .advise("Change it back, or run `mz-wasm-sink resnapshot`"));
+        }
+        let Some(stored) = stored else {
             return Ok(());
         };
         if Effect::of(stored, view) == Effect::of(&self.form, view) {

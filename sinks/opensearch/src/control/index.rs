@@ -47,7 +47,7 @@ impl Document {
             "settings": self.settings,
             "mappings": control_mapping(),
             "aliases": {
-                self.alias.clone(): { "is_write_index": true },
+                self.alias.clone(): { "is_write_index": true, "is_hidden": true },
                 document_alias(&name): { "is_hidden": true },
             },
         });
@@ -56,6 +56,24 @@ impl Document {
             Err(Trouble::Refused(refusal)) if refusal.kind == "illegal_state_exception" => Ok(()),
             created => created.map_err(Trouble::of_idempotent),
         }
+    }
+
+    /// Hides the alias of an older control index, so that readers who search a pattern such as `docs-*` do not
+    /// get the control documents.
+    pub(crate) fn hide_alias<H: Http>(&self, client: &Client<H>) -> Result<(), Error> {
+        for (index, aliases) in client.indices(&self.alias)? {
+            let Some(mut add) = aliases.get(&self.alias).cloned() else {
+                continue;
+            };
+            if add["is_hidden"] != true && is_control_index(&index, &self.alias) {
+                add["index"] = json!(index);
+                add["alias"] = json!(self.alias);
+                add["is_hidden"] = json!(true);
+                let hidden = client.update_aliases(&[json!({ "add": add })]);
+                hidden.map_err(Trouble::of_idempotent)?;
+            }
+        }
+        Ok(())
     }
 
     /// Adds the document alias to the index of the known document. An older control index lacks that alias,

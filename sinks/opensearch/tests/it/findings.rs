@@ -133,12 +133,12 @@ fn the_server_refuses_a_copy_to_an_unmapped_field_and_a_field_for_metadata() {
 }
 
 #[test]
-fn a_placeholder_in_the_index_is_refused_unless_the_sink_has_used_that_name() {
+fn braces_in_the_index_that_name_no_column_are_refused_unless_the_sink_has_used_that_name() {
     let search = Search::start();
     let config = json!({ "index": "docs-{tenant}" });
     let (kind, code, message) = told(search.open(&config, &[view("v")]).err().unwrap());
     assert_eq!((kind, &*code), ("permanent", "invalid-config"));
-    assert!(message.contains("fills in no placeholders"), "{message}");
+    assert!(message.contains("name no column"), "{message}");
 
     // The control index that 0.1.8 has left after its first start.
     let index = "/docs-%7Btenant%7D-control-0123456789ab";

@@ -9,6 +9,7 @@ mod maintenance;
 mod mappings;
 mod operators;
 mod ownership;
+mod partitions;
 mod pipelines;
 mod restores;
 mod settings;

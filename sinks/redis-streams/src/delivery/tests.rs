@@ -83,7 +83,7 @@ fn attempt(
     let mut rows = Rows::default();
     for position in [0, 2, 3] {
         write.flush().expect("a piece");
-        positions.push("s", position);
+        positions.push("s", Some(position));
         write
             .push(Operation::new("s".into(), Action::Append(Vec::new())))
             .expect("queued");

@@ -36,12 +36,12 @@ mod write;
 
 pub use claim::{Candidate, Claim, report_all};
 pub use memory::OUT_OF_MEMORY;
-pub use operation::{Action, Expiry, Operation};
+pub use operation::{Action, Expiry, Operation, SetKind};
 pub use ownership::{ExpiryRule, Owner};
-pub use pattern::{Pattern, split_template};
+pub use pattern::Pattern;
 pub use receipt::Receipt;
 pub use shape::Shape;
-pub use store::{Cursor, FULL_SCAN_COUNT, KEY_PREFIX, Store};
+pub use store::{Cursor, FULL_SCAN_COUNT, KEY_PREFIX, Store, first_cursor};
 pub use stored_layout::{KeyColumn, StoredLayout, ValueFormat};
 pub use stream_loss::StreamCheck;
 pub use write::Write;

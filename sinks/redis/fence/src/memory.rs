@@ -7,8 +7,8 @@
 //! | on a full server | |
 //! | --- | --- |
 //! | checkpoints, fences and ownership, whose size is bounded | forced |
-//! | deletes, rows that have expired, and values that are no larger than the ones they replace | forced |
-//! | new keys, larger values and stream entries | subject to the limit |
+//! | deletes, rows that have expired, existing members, and values that are no larger than the ones they replace | forced |
+//! | new keys and members, larger values and stream entries | subject to the limit |
 
 use std::borrow::Cow;
 
@@ -20,6 +20,7 @@ use crate::store::Store;
 
 /// An EXPIRE with an invalid argument. Unlike the flag `allow-oom`, it also works before Redis 7.
 const FORCE: &str = include_str!("lua/force.lua");
+const IS_MEMBER: &str = include_str!("lua/member.lua");
 const SIZE: &str = include_str!("lua/size.lua");
 
 /// The code of the error for a full server.
@@ -45,12 +46,16 @@ impl<H: Redis> Store<H> {
         operations: Vec<Operation>,
     ) -> Result<(Vec<Operation>, Vec<Operation>)> {
         let query = |operation: &Operation| {
-            let read = match operation.action {
-                Action::Set(_) => "GET",
-                Action::Hash(_) => "HGETALL",
-                Action::Delete | Action::Append(_) => return None,
-            };
-            Some(Command::eval(SIZE, vec![operation.key.clone()]).arg(read))
+            let eval = |script| Command::eval(script, vec![operation.key.clone()]);
+            match &operation.action {
+                Action::Set(_) => Some(eval(SIZE).arg("GET")),
+                Action::Hash(_) => Some(eval(SIZE).arg("HGETALL")),
+                Action::Add(member) => Some(eval(IS_MEMBER).arg("SISMEMBER").arg(&**member)),
+                Action::AddSorted([_, member]) => {
+                    Some(eval(IS_MEMBER).arg("ZSCORE").arg(&**member))
+                }
+                Action::Delete | Action::Remove(..) | Action::Append(_) => None,
+            }
         };
         let has_time = |operation: &Operation| matches!(operation.expiry, Some(Expiry::At(_)));
         let now_ms = if operations.iter().any(has_time) {
@@ -64,10 +69,11 @@ impl<H: Redis> Store<H> {
         Ok(operations
             .into_iter()
             .partition(|operation| match operation.action {
-                Action::Delete => true,
+                Action::Delete | Action::Remove(..) => true,
+                Action::Add(_) | Action::AddSorted(_) => sizes.next() == Some(Reply::Int(1)),
                 Action::Append(_) => false,
                 Action::Set(_) | Action::Hash(_) => {
-                    let bytes = (operation.bytes() - operation.key.len()) as i64;
+                    let bytes = operation.action.bytes() as i64;
                     matches!(sizes.next(), Some(Reply::Int(stored)) if stored >= bytes)
                         || matches!(operation.expiry, Some(Expiry::At(time)) if time <= now_ms)
                 }

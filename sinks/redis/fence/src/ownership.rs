@@ -87,6 +87,11 @@ impl Owner {
         &self.record.vacant
     }
 
+    /// The streams that the sink appends to.
+    pub fn streams(&self) -> &[Pattern] {
+        &self.record.streams
+    }
+
     /// How the stored keys expire, by view.
     pub fn expiry(&self) -> &BTreeMap<String, ExpiryRule> {
         &self.record.expiry

@@ -1,10 +1,7 @@
-//! Key templates: different rows always get different keys, and a key can be parsed back.
-//!
-//! A value that is followed by another has `%` and the separator's first character percent-encoded. The
-//! last value is written as it is.
+//! The keys that a [`Template`] can give. A key can be parsed back into its values.
 
-use mz_sink_guest::text::append;
-use percent_encoding::{percent_decode, percent_encode_byte};
+use mz_sink_guest::text::{Template, append, escape_separator};
+use percent_encoding::percent_decode;
 use serde::{Deserialize, Serialize};
 
 use crate::overlap::{Step, intersect};
@@ -17,8 +14,11 @@ pub struct Pattern {
     /// The name of the view.
     pub view: String,
     prefix: String,
-    /// Empty for a stream, whose key is the prefix.
+    /// Empty if the prefix is the only key.
     fields: Vec<Field>,
+    /// Whether the keys are streams. By default, they are if there are no `fields`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    streams: Option<bool>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,54 +28,17 @@ struct Field {
     suffix: String,
 }
 
-/// Splits a template into its literals, and the names between them.
-pub fn split_template(template: &str) -> Result<(Vec<String>, Vec<&str>), &'static str> {
-    const BRACES: &str = "has an unmatched brace; write {{ and }} for literal braces";
-    let mut literals = Vec::new();
-    let mut literal = String::new();
-    let mut names = Vec::new();
-    let mut rest = template;
-    while let Some(at) = rest.find(['{', '}']) {
-        literal += &rest[..at];
-        rest = &rest[at..];
-        if rest.starts_with("{{") || rest.starts_with("}}") {
-            literal += &rest[..1];
-            rest = &rest[2..];
-        } else {
-            let (name, after) = rest
-                .strip_prefix('{')
-                .and_then(|rest| rest.split_once('}'))
-                .ok_or(BRACES)?;
-            literals.push(std::mem::take(&mut literal));
-            names.push(name);
-            rest = after;
-        }
-    }
-    literals.push(literal + rest);
-    Ok((literals, names))
-}
-
 impl Pattern {
-    /// `literals` surround the values, which have these `shapes`.
-    pub fn new(
-        view: &str,
-        mut literals: Vec<String>,
-        shapes: &[Shape],
-    ) -> Result<Self, &'static str> {
+    /// The keys that hold the rows of a view. The columns of `template` have these `shapes`.
+    pub fn new(view: &str, template: &Template, shapes: &[Shape]) -> Result<Self, &'static str> {
+        let mut literals = template.literals.clone();
         let prefix = literals.remove(0);
         if prefix.is_empty() {
             return Err(
                 "must begin with a prefix, as in `user:{id}`, so that its keys can be told from all others",
             );
         }
-        let is_separator = |text: &String| {
-            text.starts_with(|c: char| c.is_ascii() && !c.is_ascii_alphanumeric() && c != '%')
-        };
-        if !literals.iter().rev().skip(1).all(is_separator) {
-            return Err(
-                "needs a separator such as `:` directly after every column except the last",
-            );
-        }
+        template.check_separators()?;
         if prefix.starts_with(KEY_PREFIX)
             || KEY_PREFIX.starts_with(&prefix) && shapes.first() == Some(&Shape::Any)
         {
@@ -89,6 +52,7 @@ impl Pattern {
             view: view.into(),
             prefix,
             fields: fields.collect(),
+            streams: shapes.is_empty().then_some(false),
         })
     }
 
@@ -98,11 +62,29 @@ impl Pattern {
             view: view.into(),
             prefix: key.into(),
             fields: Vec::new(),
+            streams: None,
         }
     }
 
+    /// The streams of a view whose `template` has columns, which have these `shapes`.
+    pub fn streams(
+        view: &str,
+        template: &Template,
+        shapes: &[Shape],
+    ) -> Result<Self, &'static str> {
+        Ok(Self {
+            streams: Some(true),
+            ..Self::new(view, template, shapes)?
+        })
+    }
+
     pub(crate) fn is_stream(&self) -> bool {
-        self.fields.is_empty()
+        self.streams.unwrap_or(self.fields.is_empty())
+    }
+
+    /// The only key, if the pattern has no columns.
+    pub fn literal(&self) -> Option<&str> {
+        self.fields.is_empty().then_some(&self.prefix)
     }
 
     /// The byte that ends a value, unless it is the last.
@@ -123,13 +105,7 @@ impl Pattern {
                 return None;
             }
             if let Some(separator) = self.separator(index) {
-                for byte in key.split_off(start) {
-                    if byte == separator || byte == b'%' {
-                        key.extend_from_slice(percent_encode_byte(byte).as_bytes());
-                    } else {
-                        key.push(byte);
-                    }
-                }
+                escape_separator(&mut key, start, separator);
             }
             append(field.suffix.as_bytes(), &mut key);
         }
@@ -168,9 +144,9 @@ impl Pattern {
 
     /// Whether it is certain that no key matches both.
     pub fn is_disjoint(&self, other: &Self) -> bool {
-        match (self.is_stream(), other.is_stream()) {
-            (true, _) => !other.matches(self.prefix.as_bytes()),
-            (_, true) => !self.matches(other.prefix.as_bytes()),
+        match (self.literal(), other.literal()) {
+            (Some(key), _) => !other.matches(key.as_bytes()),
+            (_, Some(key)) => !self.matches(key.as_bytes()),
             _ => !intersect(&self.steps(), &other.steps()),
         }
     }
@@ -222,20 +198,21 @@ mod tests {
 
     /// Columns named `n` are integers, `u` UUIDs and `d` dates. A template without columns is a stream.
     fn pattern(template: &str) -> Result<Pattern, &'static str> {
-        let (literals, names) = split_template(template)?;
-        if names.is_empty() {
+        let parsed = Template::parse(template)?;
+        if parsed.columns.is_empty() {
             return Ok(Pattern::stream("v", template));
         }
-        let shapes: Vec<_> = names
+        let shapes: Vec<_> = parsed
+            .columns
             .iter()
-            .map(|name| match *name {
+            .map(|name| match name.as_str() {
                 "n" => Shape::Integer,
                 "u" => Shape::Uuid,
                 "d" => Shape::Temporal,
                 _ => Shape::Any,
             })
             .collect();
-        Pattern::new("v", literals, &shapes)
+        Pattern::new("v", &parsed, &shapes)
     }
 
     #[test]

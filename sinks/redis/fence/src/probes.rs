@@ -38,8 +38,18 @@ impl<H: Redis> Write<'_, H> {
     /// In a cluster, deletes the checkpoint if another primary has lost a commit, so that the host takes a new
     /// snapshot. On one primary, data and checkpoint are lost together.
     pub fn detect_loss(&mut self) -> Result {
+        if self.has_lost_commit()? {
+            outcome(self.store.read(self.store.guarded(FORGET, self.expected))?)?;
+            return Err(Error::Conflict(None));
+        }
+        Ok(())
+    }
+
+    /// Whether a primary of a cluster has lost a commit. A sink that relies on this must call it before each
+    /// commit. It stays true until [`Self::forget_loss`].
+    pub fn has_lost_commit(&mut self) -> Result<bool> {
         if self.store.tags.is_none() {
-            return Ok(());
+            return Ok(false);
         }
         // A replica that has a probe's ticket then also has the rows before it.
         self.flush()?;
@@ -47,10 +57,15 @@ impl<H: Redis> Write<'_, H> {
         let ticket = self.ticket().parse().unwrap_or_default();
         let unprobed = self.store.unprobed_primaries(&probed, ticket)?;
         if self.probe(&probed, &self.committed)? || self.lacks_fence(&unprobed)? {
-            outcome(self.store.read(self.store.guarded(FORGET, self.expected))?)?;
-            return Err(Error::Conflict(None));
+            return Ok(true);
         }
-        self.add_probes(&unprobed)
+        self.add_probes(&unprobed).map(|()| false)
+    }
+
+    /// Makes [`Self::has_lost_commit`] ignore the earlier commits, because this write repeats their rows.
+    pub fn forget_loss(&mut self) -> Result {
+        self.committed.clear();
+        self.fence_all_slots()
     }
 
     /// Stores this write's ticket in the probes of `slots`. Returns whether one was below `committed`.

@@ -6,7 +6,7 @@ use mz_sink_guest::Result;
 use mz_sink_guest::redis::{Command, Redis, Reply};
 
 use crate::operation::Operation;
-use crate::store::Store;
+use crate::store::{SLOTS_PER_CALL, Store};
 
 /// The entries that a write has appended, by stream. They are a prefix of those that it has queued.
 #[derive(Clone, Default)]
@@ -109,7 +109,10 @@ impl Receipt {
             Some(fence) => Command::new("GET").arg(&**fence),
             None => Command::new("HMGET").args([&*store.key, "piece"]),
         };
-        let replies = store.send(self.0.values().map(query).collect())?;
+        let mut replies = Vec::new();
+        for streams in Vec::from_iter(self.0.values()).chunks(SLOTS_PER_CALL) {
+            replies.extend(store.send(streams.iter().copied().map(query).collect())?);
+        }
         let tokens = replies.into_iter().map(|reply| match reply {
             Reply::Array(mut fields) => fields.pop()?.into_text(),
             reply => reply.into_text(),

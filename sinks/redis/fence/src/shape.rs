@@ -53,7 +53,8 @@ impl Shape {
         }
     }
 
-    pub(crate) fn matches(self, bytes: &[u8]) -> bool {
+    /// Whether `bytes` can be the text of a value of this shape.
+    pub fn matches(self, bytes: &[u8]) -> bool {
         let text = std::str::from_utf8(bytes).unwrap_or_default();
         match self {
             Self::Integer => text

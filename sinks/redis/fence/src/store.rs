@@ -8,6 +8,7 @@ use crate::claim::displaced;
 use crate::memory::{self, OUT_OF_MEMORY, is_out_of_memory};
 use crate::operation::Operation;
 use crate::ownership::Record;
+use crate::pattern::Pattern;
 use crate::slots::{self, HashingPolicy, SLOTS, Tags};
 use crate::watch::Watch;
 
@@ -44,6 +45,11 @@ pub const FULL_SCAN_COUNT: usize = 5000;
 
 /// The position of a SCAN; `None` at its end.
 pub type Cursor = Option<String>;
+
+/// The position at which a SCAN begins.
+pub fn first_cursor() -> Cursor {
+    Some("0".into())
+}
 
 /// Commands in one call, for work on every slot.
 pub(crate) const SLOTS_PER_CALL: usize = 1024;
@@ -242,17 +248,36 @@ impl<H: Redis> Store<H> {
         Ok(self.state.checkpoint.clone())
     }
 
-    /// The next keys that match `glob`, perhaps none; `None` at the end.
+    /// The next keys of a pattern, perhaps none; `None` at the end.
     pub fn scan(
         &self,
-        glob: &str,
+        pattern: &Pattern,
         cursor: &mut Cursor,
         count: usize,
     ) -> Result<Option<Vec<Vec<u8>>>> {
-        self.scan_with(Command::new("SCAN"), glob, cursor, count)
+        let mut keys = self.scan_with(Command::new("SCAN"), &pattern.glob(), cursor, count)?;
+        if let Some(keys) = &mut keys {
+            keys.retain(|key| pattern.matches(key));
+        }
+        Ok(keys)
     }
 
-    /// [`Self::scan`] with a command that takes the arguments of SCAN and replies like it.
+    /// Whether a key of the pattern satisfies `is_wanted`.
+    pub fn any_key(
+        &self,
+        pattern: &Pattern,
+        mut is_wanted: impl FnMut(&[u8]) -> bool,
+    ) -> Result<bool> {
+        let mut cursor = first_cursor();
+        while let Some(keys) = self.scan(pattern, &mut cursor, FULL_SCAN_COUNT)? {
+            if keys.iter().any(|key| is_wanted(key)) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// The next keys that match `glob`, from a command that takes the arguments of SCAN and replies like it.
     pub(crate) fn scan_with(
         &self,
         command: Command,

@@ -25,6 +25,10 @@ pub enum ValueFormat {
     Hash(Vec<KeyColumn>),
     /// Any string.
     String,
+    /// Any set.
+    Set,
+    /// Any sorted set. The sink takes the scores from the column with this name.
+    SortedSet(String),
     /// A JSON object or a hash that has the key's values under any names. This stands in for a record that
     /// was lost, or that is missing from the state of release 0.1.9 or older.
     Unrecorded,
@@ -45,6 +49,12 @@ impl Owner {
     /// Whether the sink has recorded that it may write in this layout.
     pub fn has_recorded(&self, layout: &StoredLayout) -> bool {
         self.record.layouts.contains(layout)
+    }
+
+    /// Whether the sink has recorded the pattern of `layout`, but only with other formats.
+    pub fn contradicts(&self, layout: &StoredLayout) -> bool {
+        let mut recorded = self.record.layouts.iter();
+        recorded.any(|other| other.pattern == layout.pattern) && !self.has_recorded(layout)
     }
 
     /// The layouts in which the sink may have written. A pattern without a record may have the format that

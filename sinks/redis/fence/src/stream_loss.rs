@@ -4,11 +4,14 @@
 //! A slot's fence is replicated with its entries, and never decreases. Before a commit, the field
 //! `appended:STREAM` of the sink's state gets the fence of the stream's last piece, followed by the key of
 //! that fence. A lower fence then shows a loss. Consumers may trim or delete the stream itself.
+//!
+//! Streams that columns name can be too many for that, so they rely on [`crate::probes`].
 
 use mz_sink_guest::Result;
 use mz_sink_guest::redis::{Command, Redis};
 
 use crate::operation::{Action, Operation};
+use crate::pattern::Pattern;
 use crate::store::{Store, outcome};
 use crate::write::Write;
 
@@ -106,11 +109,20 @@ impl<H: Redis> Write<'_, H> {
         self.store_records(records.collect())
     }
 
-    /// Records the last piece of each stream that this write has appended to.
+    /// Records the last piece of each stream that this write has appended to, unless columns name that stream.
     pub(crate) fn record_entries(&self) -> Result {
+        let streams = self.store.owner()?.record.streams;
+        let literals = Vec::from_iter(
+            streams
+                .iter()
+                .filter_map(Pattern::literal)
+                .map(str::as_bytes),
+        );
         let mut records = Vec::new();
         for (stream, piece) in self.receipt().last_pieces() {
-            if let Some(key) = &piece.fence {
+            if let Some(key) = &piece.fence
+                && literals.contains(&stream)
+            {
                 let fence = self.fence(piece.number);
                 records.push((stream, [fence.as_bytes(), b" ", key].concat()));
             }

@@ -7,7 +7,7 @@ use mz_sink_guest::wording::{log_failure, warning};
 use mz_sink_guest::{Error, Level, Log, Result};
 
 use crate::peers::UNREADABLE;
-use crate::store::{Cursor, SCAN_COUNT, Store};
+use crate::store::{Cursor, SCAN_COUNT, Store, first_cursor};
 
 /// Together, these bound the load on a large database.
 const INTERVAL_MS: u64 = 5000;
@@ -30,7 +30,7 @@ impl<H: Redis + Log> Store<H> {
             return Ok(false);
         }
         self.watch.due = frontier.saturating_add(INTERVAL_MS);
-        let mut cursor = self.watch.cursor.take().or_else(|| Some("0".into()));
+        let mut cursor = self.watch.cursor.take().or_else(first_cursor);
         // Unlike a script, this also works if the database has become sharded.
         let peers = self.scan_peers(
             &Command::new("SCAN"),

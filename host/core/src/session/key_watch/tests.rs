@@ -53,6 +53,7 @@ impl Script {
             name: "t".into(),
             columns: columns.into(),
             key: vec![0],
+            joined: 0,
         };
         let mut out = Context::default();
         let mut script = Self {

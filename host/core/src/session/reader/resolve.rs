@@ -17,7 +17,7 @@ use crate::session::command::{CatalogRequest, CatalogResponse, Command, Notice, 
 use crate::session::connection::{Connection, SourceError, Step};
 use crate::session::{Context, KeyCheck, Now};
 use crate::statements;
-use crate::types::{Frontier, Timestamp};
+use crate::types::{Frontier, Timestamp, View};
 
 /// The time between catalog polls, which check the objects' retained history and names.
 const POLL_INTERVAL: Duration = Duration::from_secs(60);
@@ -350,23 +350,19 @@ impl Reader {
                     recovery: self.forecast().after_expiry(),
                 });
             let seen = found.view(view.name.as_deref(), &view.key, self.config.envelope);
-            let key = if !self.spec.relies_on_key(&self.config, view) {
+            let key = seen.as_ref().map(View::key_names).unwrap_or_default();
+            let key = if !self.spec.relies_on_key(&self.config, view) || key.is_empty() {
                 None
-            } else if view.key.is_empty() {
-                found
-                    .inferred_key()
-                    .map(|key| Notice::KeyInferred { object, key })
+            } else if found.proves(&key) {
+                let is_inferred = view.key.is_empty();
+                is_inferred.then_some(Notice::KeyInferred { object, key })
+            } else if self.spec.key_check == KeyCheck::Trust {
+                None
+            } else if self.spec.watches_key(found, &key) {
+                let is_default = self.spec.keeps_duplicated_keys;
+                is_default.then_some(Notice::KeyWatched { object, key })
             } else {
-                let is_valid = seen.is_ok();
-                let key = view.key.clone();
-                if !is_valid || self.spec.key_check == KeyCheck::Trust || found.proves(&key) {
-                    None
-                } else if self.spec.watches_key(found, &key) {
-                    let is_default = self.spec.keeps_duplicated_keys;
-                    is_default.then_some(Notice::KeyWatched { object, key })
-                } else {
-                    Some(Notice::KeyNotProved { object, key })
-                }
+                Some(Notice::KeyNotProved { object, key })
             };
             let schema = &self.spec.schema;
             let nulls = seen

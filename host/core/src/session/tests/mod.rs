@@ -164,6 +164,7 @@ fn checkpoint(epoch: u64, frontier: Option<u64>) -> Checkpoint {
                 ("id".into(), "integer".into()),
                 ("name".into(), "text".into()),
             ],
+            joined: 0,
         }],
     }
 }

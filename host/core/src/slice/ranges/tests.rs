@@ -27,6 +27,7 @@ fn planner(sql_type: &str, key: &[usize], guarantee: Guarantee) -> Option<RangeP
         name: "t".into(),
         columns: columns.into(),
         key: key.into(),
+        joined: 0,
     };
     let mut config = SessionConfig::new("s".into(), "d".into(), vec![], Envelope::Upsert);
     config.guarantee = guarantee;

@@ -251,6 +251,7 @@ pub fn view() -> View {
             nullable: false,
         }],
         key: vec![0],
+        joined: 0,
     }
 }
 

@@ -4,6 +4,7 @@
 mod delivery;
 mod fakes;
 mod faults;
+mod metadata;
 mod vendors;
 
 use std::ffi::OsStr;

@@ -317,7 +317,11 @@ async fn a_view_whose_history_has_an_error_stops_until_it_is_added_again() {
     site.sql(&["DELETE FROM data.green WHERE k = 0"]).await;
     site.configure_views(&[BLUE, RETAINED], "", IGNORE);
     let output = site.command("run --once", 1).await;
-    for part in ["interrupted by an error", "division by zero", "without this view"] {
+    for part in [
+        "interrupted by an error",
+        "division by zero",
+        "without this view",
+    ] {
         assert!(output.contains(part), "{output}");
     }
     for views in [&[BLUE][..], &[BLUE, RETAINED]] {

@@ -3,6 +3,7 @@
 mod crashes;
 mod operate;
 mod readers;
+mod routes;
 mod stale_workers;
 
 use e2e::{Search, Table};

@@ -9,7 +9,7 @@ use super::{run, table};
 use crate::types::recorded;
 
 /// Runs a command for the configuration that was written last.
-async fn command(search: &Search, words: &str) -> Ended {
+pub async fn command(search: &Search, words: &str) -> Ended {
     let file = search.world.file("mz-wasm-sink.toml");
     let (name, more) = words.split_once(" -- ").unwrap_or((words, ""));
     let mut arguments: Vec<&std::ffi::OsStr> = name.split(' ').map(AsRef::as_ref).collect();
