@@ -102,7 +102,11 @@ fn the_successor_of_a_worker_that_crashed_before_the_switch_moves_all_aliases() 
         &format!("/{}/_alias/mine", search.index("docs-2")),
         json!({}),
     );
-    search.fault("POST", "/_aliases", Fault::status(503));
+    let unavailable = Fault {
+        status: Some(503),
+        ..Fault::default()
+    };
+    search.fault("POST", "/_aliases", unavailable);
     let rows = [("a", Some("2")), ("b", Some("3"))];
     worker
         .write(Some(200), &[0], [chunk(0, 199, &rows)])
