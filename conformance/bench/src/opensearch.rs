@@ -4,6 +4,7 @@
 //! | beside | aim |
 //! | --- | --- |
 //! | `async_streaming_bulk` of opensearch-py | 3 times it |
+//! | itself with one index, when it writes 100 | 0.7 times it |
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -22,7 +23,7 @@ pub struct Arguments {
     /// Rows of 8 columns.
     #[arg(long, default_value_t = 500_000)]
     rows: u64,
-    /// Rounds, in which both take turns; the median counts.
+    /// Rounds, in which the contenders take turns; the median counts.
     #[arg(long, default_value_t = 3)]
     rounds: usize,
     #[command(flatten)]
@@ -35,6 +36,8 @@ pub struct Arguments {
 #[derive(Clone, Copy)]
 enum Contender {
     Sink,
+    /// The sink with an index for each of 100 values.
+    Routed,
     Python,
 }
 
@@ -46,10 +49,11 @@ struct Run {
     bytes: u64,
 }
 
-/// Measures both contenders and prints a table.
+/// Measures the contenders and prints a table.
 pub async fn measure(arguments: &Arguments) -> anyhow::Result<()> {
     let contenders = [
         (Contender::Sink, "mz-wasm-sink run"),
+        (Contender::Routed, "the same, 100 indices"),
         (Contender::Python, "async_streaming_bulk"),
     ];
     // Compiles the component, if it is not in the cache yet.
@@ -79,7 +83,9 @@ pub async fn measure(arguments: &Arguments) -> anyhow::Result<()> {
             run.server.cpu_seconds,
         );
     }
-    println!("\naim: the sink is 3 times as fast");
+    println!(
+        "\naim: the sink is 3 times as fast as Python, and at most 1.43 times as fast as with 100 indices"
+    );
     Ok(())
 }
 
@@ -87,14 +93,19 @@ impl Arguments {
     async fn run(&self, contender: Contender, rows: u64) -> anyhow::Result<Run> {
         let binaries = &self.built.binaries;
         let mut materialize = Command::new(binaries.join("materialize-sim"));
-        let materialize = Process::server(materialize.args(["--bench", &rows.to_string()]))?;
+        materialize.args(["--bench", &rows.to_string(), "--bench-tenants", "100"]);
+        let materialize = Process::server(&mut materialize)?;
         let (server, url) = Process::server(&mut Command::new(binaries.join("opensearch-sim")))?;
         let folder = tempfile::tempdir()?;
         let started = Instant::now();
         let mut process = match contender {
-            Contender::Sink => {
+            Contender::Sink | Contender::Routed => {
                 let config = folder.path().join("bench.toml");
-                std::fs::write(&config, configuration(&materialize.1, &url))?;
+                let mut text = configuration(&materialize.1, &url);
+                if matches!(contender, Contender::Routed) {
+                    text = text.replace("index = \"bench", "index = \"bench-{a}");
+                }
+                std::fs::write(&config, text)?;
                 start::program(binaries, &self.built.component, &config)?
             }
             Contender::Python => {
@@ -115,7 +126,7 @@ impl Arguments {
             // The usage of a process that has ended cannot be read, so keep the last one.
             usage = process.usage().unwrap_or(usage);
             let is_done = match contender {
-                Contender::Sink => {
+                Contender::Sink | Contender::Routed => {
                     process.check_running()?;
                     // Readers get their alias right after the first commit.
                     let control = ask(&client, &url, "/bench-control/_doc/bench").await?;

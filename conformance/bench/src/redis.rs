@@ -6,6 +6,7 @@
 //! A second file has the order of `KEYS`, which is that of the server's hash table. No loader knows that
 //! order, and it spares the server a cache miss for each key, so it is shown but is not the baseline.
 
+use std::collections::BTreeMap;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -40,6 +41,10 @@ pub struct Arguments {
 }
 
 const CHANGES: u64 = 1000;
+
+const SORTED_SETS: u64 = 100;
+const AS_SORTED_SETS: &str =
+    "sink.views.bench = { format = 'zset', key = 'board:{a}', member = 'id', score = 'price' }";
 
 /// Id, start, microseconds, command, and the client's address and name.
 type SlowLogEntry = (u64, u64, u64, Vec<Vec<u8>>, String, String);
@@ -82,6 +87,7 @@ pub async fn measure(arguments: &Arguments) -> Result<()> {
         millis(99),
         millis(100)
     );
+    bench.sorted_sets().await?;
     if arguments.commits > 0 {
         bench.changes().await?;
     }
@@ -119,7 +125,7 @@ impl Bench<'_> {
         let rows = self.arguments.rows;
         let mut command = Command::new(self.arguments.built.binaries.join("materialize-sim"));
         let (_materialize, url) = Process::server(command.args(["--bench", &rows.to_string()]))?;
-        drop(self.start_sink(&self.programs[0], &url).await?);
+        drop(self.start_sink(&self.programs[0], &url, "").await?);
         let by_row = Vec::from_iter((0..rows).map(|id| format!("bench:{id}")));
         let by_bucket: Vec<String> = self.server.query(&["KEYS", "bench:*"]).await?;
         let baselines = [
@@ -139,7 +145,9 @@ impl Bench<'_> {
             .take_turns(&entrants, async |entrant| {
                 let (run, keys) = match entrant {
                     // The sink also stores its checkpoint.
-                    Entrant::Sink(program) => (self.start_sink(program, &url).await?.1, rows + 1),
+                    Entrant::Sink(program) => {
+                        (self.start_sink(program, &url, "").await?.1, rows + 1)
+                    }
                     Entrant::Baseline(file, _) => (self.pipe(file).await?, rows),
                 };
                 let found: u64 = self.server.query(&["DBSIZE"]).await?;
@@ -148,6 +156,59 @@ impl Bench<'_> {
             });
         print("a snapshot (aim 0.7)", rows, &entrants, &runs.await?);
         Ok(())
+    }
+
+    /// Only this build takes part, because an earlier one may have no sorted sets.
+    async fn sorted_sets(&self) -> Result<()> {
+        let rows = self.arguments.rows;
+        let mut command = Command::new(self.arguments.built.binaries.join("materialize-sim"));
+        command.args([
+            "--bench",
+            &rows.to_string(),
+            "--bench-tenants",
+            &SORTED_SETS.to_string(),
+        ]);
+        let (_materialize, url) = Process::server(&mut command)?;
+        drop(
+            self.start_sink(&self.programs[0], &url, AS_SORTED_SETS)
+                .await?,
+        );
+        let file = self.write_additions().await?;
+        let entrants = Entrant::all(&self.programs[..1], [(file, "redis-cli --pipe")]);
+        let load = async |entrant: &Entrant<'_, PathBuf>| {
+            let run = match entrant {
+                Entrant::Sink(program) => self.start_sink(program, &url, AS_SORTED_SETS).await?.1,
+                Entrant::Baseline(file, _) => self.pipe(file).await?,
+            };
+            let mut members = 0;
+            for set in 0..SORTED_SETS {
+                members += self
+                    .server
+                    .query::<u64>(&["ZCARD", &format!("board:{set}")])
+                    .await?;
+            }
+            ensure!(members == rows, "{} has lost rows", entrant.name());
+            Ok(run)
+        };
+        let runs = self.arguments.lineup.take_turns(&entrants, load).await?;
+        print("100 sorted sets (aim 0.6)", rows, &entrants, &runs);
+        Ok(())
+    }
+
+    /// Writes a file with a ZADD for each current member of the sorted sets, in the order of the rows.
+    async fn write_additions(&self) -> Result<PathBuf> {
+        let mut additions = BTreeMap::new();
+        for key in (0..SORTED_SETS).map(|set| format!("board:{set}")) {
+            let command = ["ZRANGE", &key, "0", "-1", "WITHSCORES"];
+            for (id, score) in self.server.query::<Vec<(u64, f64)>>(&command).await? {
+                let words = ["ZADD", &key, &score.to_string(), &id.to_string()];
+                let words = words.map(|word| format!("${}\r\n{word}\r\n", word.len()));
+                additions.insert(id, format!("*4\r\n{}", words.concat()));
+            }
+        }
+        let file = self.folder.join("additions");
+        std::fs::write(&file, String::from_iter(additions.into_values()))?;
+        Ok(file)
     }
 
     /// Writes a file with a SET for each of these keys and its current value.
@@ -201,7 +262,7 @@ impl Bench<'_> {
             Entrant::Sink(program) => program,
             Entrant::Baseline(..) => &self.programs[0],
         };
-        let (mut sink, _) = self.start_sink(program, &url).await?;
+        let (mut sink, _) = self.start_sink(program, &url, "").await?;
         source.stall(true);
         let first = source.commit(CHANGES)?;
         let last = (1..self.arguments.commits).try_fold(first, |_, _| source.commit(CHANGES))?;
@@ -238,12 +299,17 @@ impl Bench<'_> {
     }
 
     /// Starts the sink on an empty server, and returns it with the run up to its first commit.
-    async fn start_sink(&self, program: &Program, materialize: &str) -> Result<(Process, Run)> {
+    async fn start_sink(
+        &self,
+        program: &Program,
+        materialize: &str,
+        settings: &str,
+    ) -> Result<(Process, Run)> {
         self.server.query::<()>(&["FLUSHALL"]).await?;
         let folder = tempfile::tempdir_in(self.folder)?.keep();
         let config = folder.join("bench.toml");
         let text = format!(
-            "version = 2\nsink_id = 'bench'\nmaterialize.url = '{materialize}'\nsource = {{ object = 'bench', key = 'id' }}\ncapabilities.redis.main.url = '{}'\n",
+            "version = 2\nsink_id = 'bench'\nmaterialize.url = '{materialize}'\nsource = {{ object = 'bench', key = 'id' }}\ncapabilities.redis.main.url = '{}'\n{settings}",
             self.server.url()
         );
         std::fs::write(&config, text)?;

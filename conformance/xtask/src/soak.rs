@@ -60,6 +60,7 @@ pub fn test(share: &share::Share) -> Result<()> {
         soak(&[target, "--cycles", share.soak_cycles])?;
     }
     soak(&["redis", "--cycles", "20"])?;
+    soak(&["routing", "--cycles", share.soak_cycles])?;
     let seeds = if share.is_full { "20" } else { "1" };
     soak(&[
         "lifecycle",

@@ -33,6 +33,13 @@ pub const ALL: &[Scenario] = &[
         run: |site, rows| Box::pin(delivery(site, rows)),
     },
     Scenario {
+        name: "routed",
+        sinks: &[Sink::Redis, Sink::OpenSearch, Sink::RedisStreams],
+        size: rows_or_events,
+        unit: "rows",
+        run: |site, rows| Box::pin(routed(site, rows)),
+    },
+    Scenario {
         name: "resync",
         sinks: Sink::ALL,
         size: rows_or_events,
@@ -132,6 +139,18 @@ async fn delivery(site: &mut Site, rows: u64) -> Result<()> {
     site.measure("second snapshot", RUN).await?;
     site.measure("retire", "retire --yes").await?;
     Ok(())
+}
+
+/// [`delivery`] to a sorted set, an index or a stream for each value. An update moves half of the rows.
+async fn routed(site: &mut Site, rows: u64) -> Result<()> {
+    site.configure(match site.sink {
+        Sink::Redis => {
+            "sink.views.bench = { format = 'zset', key = 'bench:{flag}', member = 'id', score = 'price' }"
+        }
+        Sink::OpenSearch => "sink.index = 'bench-{flag}'",
+        _ => "sink.streams.bench = 'bench:{flag}'",
+    })?;
+    delivery(site, rows).await
 }
 
 async fn resync(site: &mut Site, rows: u64) -> Result<()> {

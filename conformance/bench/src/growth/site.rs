@@ -82,15 +82,21 @@ impl Site {
         self.steps
     }
 
-    /// Writes the sink's configuration, with these dotted keys in addition. Its buffer is small, so that
+    /// Writes the sink's configuration, with these dotted keys in addition to or in place of the target's. Its buffer is small, so that
     /// memory beyond that setting shows without a huge input.
     pub fn configure(&self, settings: &str) -> Result<()> {
+        let of_target = self.target.settings();
+        let is_overridden = |line: &str| {
+            let key = line.split_inclusive('=').next().unwrap_or_default();
+            settings.lines().any(|own| own.starts_with(key))
+        };
+        let of_target = Vec::from_iter(of_target.lines().filter(|line| !is_overridden(line)));
         let config = format!(
             "sink_id = 'bench'\ncomponent.file = 'builtin:{}'\nmaterialize.url = '{}'\n\
              source.object = '{TABLE}'\nsource.key = 'id'\nbuffer.memory = '8MiB'\n{}\n{settings}\n",
             self.sink.name(),
             self.materialize.url(),
-            self.target.settings(),
+            of_target.join("\n"),
         );
         self.write("mz-wasm-sink.toml", &config)
     }

@@ -21,6 +21,7 @@ mod plan;
 mod postgres;
 mod redis;
 mod report;
+mod routing;
 mod serve;
 
 use std::process::ExitCode;
@@ -45,6 +46,8 @@ enum What {
     Postgres(postgres::Options),
     /// Kill workers of the Redis sink, and flush its servers: one primary, then a cluster.
     Redis(redis::Options),
+    /// Move rows between sets, streams, indices and message groups, under kills, takeovers, swaps and gaps.
+    Routing(routing::Options),
     /// Kill a process with many sinks, and check all their targets each time.
     Serve(serve::Options),
     /// Kill, freeze and scale the pods of the Helm chart, and restart their API server.
@@ -89,6 +92,7 @@ async fn main() -> ExitCode {
         What::Sim(options) => sim(&options).await,
         What::Postgres(options) => finish(postgres::run(&options).await),
         What::Redis(options) => finish(redis::run(&options).await),
+        What::Routing(options) => finish(routing::run(&options).await),
         What::Serve(options) => finish(serve::run(&options).await),
         What::Kubernetes(options) => finish(kubernetes::run(&options).await),
         What::Kubelet => finish(kubernetes::kubelet::run().await),

@@ -2,6 +2,7 @@
 //! generated sections.
 #![allow(clippy::unwrap_used, reason = "only tests use it")]
 
+mod guides;
 mod reference;
 
 use std::collections::{BTreeMap, BTreeSet};

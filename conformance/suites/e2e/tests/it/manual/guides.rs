@@ -1,0 +1,103 @@
+//! Follows the guides of the Redis and OpenSearch sinks, and compares the output that they show.
+
+use std::ffi::OsStr;
+
+use e2e::{Host, PATIENCE, World, edited};
+use redis_server::Server;
+use serde_json::Value;
+
+use super::{blocks, read};
+
+/// Runs the statements of a block, and then `run --once` with `config` if there is one yet.
+async fn apply(world: &World, sql: &str, config: &str) {
+    let statements = sql.split(';').map(str::trim).filter(|sql| !sql.is_empty());
+    for statement in statements {
+        world.sql(&[statement]).await.unwrap();
+    }
+    if !config.is_empty() {
+        command(world, "run --once", config).await;
+    }
+}
+
+async fn command(world: &World, line: &str, config: &str) {
+    std::fs::write(world.file("mz-wasm-sink.toml"), config).unwrap();
+    let words = Vec::from_iter(line.split(' ').map(OsStr::new));
+    let folder = world.file("");
+    let host = Host::start_from(
+        &folder,
+        &words,
+        &folder,
+        &[("MATERIALIZE_URL", world.url())],
+    );
+    let ended = host.unwrap().end(PATIENCE).await.unwrap();
+    assert_eq!(ended.code, Some(0), "{line}: {}", ended.output);
+}
+
+/// The commands of a console block without their program, each with its output.
+fn transcript(block: &str) -> impl Iterator<Item = (&str, &str)> {
+    block.split("$ ").skip(1).map(|part| {
+        let (line, output) = part.split_once('\n').unwrap();
+        (line.split_once(' ').unwrap().1, output.trim())
+    })
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Redis"]
+async fn the_redis_guide_shows_what_its_five_lookups_return() {
+    let world = World::simulated(Default::default()).await.unwrap();
+    let redis = Server::start(&[]).await.unwrap();
+    let mut config = String::new();
+    let mut lookups = 0;
+    for (language, block) in blocks(&read("sinks/redis/GUIDE.md")) {
+        match language {
+            "sql" => apply(&world, block, &config).await,
+            "toml" => {
+                config = edited(block, "redis://localhost:6379", &redis.url());
+                apply(&world, "", &config).await;
+            }
+            _ => {
+                for (words, output) in transcript(block) {
+                    let found = redis.cli(&Vec::from_iter(words.split(' '))).await;
+                    assert_eq!(found.unwrap(), output, "{words}");
+                    lookups += 1;
+                }
+            }
+        }
+    }
+    assert_eq!(lookups, 5);
+    command(&world, "verify", &config).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_opensearch_guide_shows_what_each_tenant_finds() {
+    let world = World::simulated(Default::default()).await.unwrap();
+    let server = opensearch_sim::Server::start(Default::default())
+        .await
+        .unwrap();
+    let url = server.url();
+    let mut config = String::new();
+    let mut searches = 0;
+    for (language, block) in blocks(&read("sinks/opensearch/GUIDE.md")) {
+        let block = block.replace("http://localhost:9200", &url);
+        match (language, config.split_once("[sink]")) {
+            ("sql", _) => apply(&world, &block, &config).await,
+            ("toml", None) => {
+                config = block;
+                apply(&world, "", &config).await;
+            }
+            ("toml", Some((head, _))) => {
+                config = format!("{head}{block}");
+                command(&world, "resnapshot --yes", &config).await;
+            }
+            _ => {
+                for (address, output) in transcript(&block) {
+                    let response = reqwest::get(edited(address, "localhost:9200", &url)).await;
+                    let found: Value = response.unwrap().json().await.unwrap();
+                    assert_eq!(format!(r#"{{"count":{},...}}"#, found["count"]), output);
+                    searches += 1;
+                }
+            }
+        }
+    }
+    assert_eq!(searches, 3);
+}
