@@ -4,7 +4,7 @@ use std::cell::RefCell;
 
 use mz_sink_guest::redis::{Command, RedisError, Reply};
 use mz_sink_guest::testing::JsonBatch;
-use mz_sink_guest::{Column, ColumnType, Level};
+use mz_sink_guest::{Column, ColumnType, Level, View};
 
 use super::*;
 

@@ -46,7 +46,8 @@ fn config() -> SessionConfig {
 }
 
 fn view_of(object: &Object) -> View {
-    view(object, &config().views[0], &config()).unwrap().0
+    let object = ResolvedObject::new(object.clone(), "TABLE".into());
+    view(&object, &config().views[0], &config()).unwrap().0
 }
 
 fn stored(frontier: Option<Frontier>) -> String {

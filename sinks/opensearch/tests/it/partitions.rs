@@ -22,7 +22,7 @@ fn start(search: &Search, mut settings: Value) -> Worker {
 /// The number of indices besides the control index.
 fn indices(search: &Search) -> usize {
     let found = search.ok("GET", "/docs*/_alias?expand_wildcards=all", Value::Null);
-    found.as_object().unwrap().len() - 1
+    found.as_object().expect("an object of indices").len() - 1
 }
 
 fn has_alias(search: &Search, alias: &str) -> bool {

@@ -183,6 +183,7 @@ pub fn view(name: &str, columns: &str, key: &[&str]) -> core::View {
     core::View {
         name: name.into(),
         key: key.iter().map(position).collect(),
+        joined: 0,
         columns,
     }
 }
