@@ -101,6 +101,9 @@ impl Serialize for Canonical<'_, ViewIdentity> {
         map.serialize_entry("columns", &view.columns)?;
         map.serialize_entry("envelope", &view.envelope)?;
         map.serialize_entry("id", &view.id)?;
+        if view.joined > 0 {
+            map.serialize_entry("joined", &view.joined)?;
+        }
         map.serialize_entry("key", &view.key)?;
         map.serialize_entry("name", &view.name)?;
         if view.needs_snapshot {
@@ -382,9 +385,9 @@ mod tests {
                     Envelope::Upsert
                 },
                 key: columns.iter().map(|(name, _)| name.clone()).collect(),
+                joined: columns.len() / 2,
                 columns,
                 needs_snapshot: false,
-                joined: 0,
             });
         let counter = 0..COUNTER_END;
         (

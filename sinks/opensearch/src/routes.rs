@@ -58,7 +58,7 @@ impl IndexSetting {
         let template = Template::parse_among(&config.index, &columns);
         let template = template.map_err(|problem| invalid(format!("`index` {problem}")))?;
         let covering = match template.literals.as_slice() {
-            [prefix, .., suffix] => format!("{}{suffix}", prefix.trim_end_matches(SEPARATORS)),
+            [_, .., suffix] => format!("{}{suffix}", head("index", &template)?),
             literals => literals.concat(),
         };
         Ok(Self {
@@ -87,11 +87,7 @@ pub(crate) fn assign(
             );
         }
     };
-    let head = template.literals[0].trim_end_matches(SEPARATORS);
-    if head.is_empty() {
-        return Err(invalid(format!("`{setting}` must not begin with a column"))
-            .advise("put a prefix before it, as in `orders-{month}`"));
-    }
+    let head = head(setting, &template)?;
     check_name(setting, &template.literals.join("0"))?;
     let mut prefixes: Vec<String> = Vec::new();
     for ((view, covering), table) in views.iter().zip(aliases).zip(tables) {
@@ -109,6 +105,16 @@ pub(crate) fn assign(
         table.route = Some(Route::new(setting, &own, view, covering, table)?);
     }
     Ok(())
+}
+
+/// Returns the text before the first column of `template`, without separators at its end.
+fn head<'a>(setting: &str, template: &'a Template) -> Result<&'a str, Error> {
+    let head = template.literals[0].trim_end_matches(SEPARATORS);
+    if head.is_empty() {
+        return Err(invalid(format!("`{setting}` must not begin with a column"))
+            .advise("put a prefix before it, as in `orders-{month}`"));
+    }
+    Ok(head)
 }
 
 fn parse_alias(alias: &str) -> Result<Template, Error> {

@@ -133,6 +133,11 @@ impl Site {
         self.world.sql(&[&create]).await.map(drop)
     }
 
+    async fn retain_history(&self, duration: &str) -> Result<()> {
+        let alter = format!("ALTER MATERIALIZED VIEW orders SET (RETAIN HISTORY FOR '{duration}')");
+        self.world.sql(&[&alter]).await.map(drop)
+    }
+
     fn spawn(&self, command: &str) -> Result<Host> {
         let words = Vec::from_iter(command.split(' ').map(OsStr::new));
         let folder = self.world.file("");
@@ -227,7 +232,11 @@ impl Site {
         }
         self.change_rows().await?;
         match event {
-            4 => self.world.lose_history(VIEW).await?,
+            4 => {
+                self.retain_history("1s").await?;
+                self.world.lose_history(VIEW).await?;
+                self.retain_history("1h").await?;
+            }
             5 => self.succeed("resnapshot --yes").await?,
             _ => {}
         }

@@ -72,11 +72,7 @@ async fn a_null_or_a_value_that_the_service_refuses_is_a_dead_letter() {
         site.command("run --once --config one.toml").await;
         assert_eq!(site.events().len(), 1);
         let letters = site.command("dlq list --config one.toml").await.output;
-        assert_eq!(
-            letters.matches("invalid-destination").count(),
-            3,
-            "{letters}"
-        );
+        assert!(letters.contains(": 3 invalid-destination"), "{letters}");
     }
 }
 

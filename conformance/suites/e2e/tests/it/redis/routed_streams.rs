@@ -46,11 +46,7 @@ async fn a_row_that_moves_leaves_one_stream_and_enters_another() {
         }
         assert_eq!(streams(&redis).await, expected);
         let letters = sink.succeeds("dlq list").await;
-        assert_eq!(
-            letters.matches("invalid-destination").count(),
-            1,
-            "{letters}"
-        );
+        assert!(letters.contains(": 1 invalid-destination"), "{letters}");
         let rival = Sink::stream(&redis, "rival", &table, "events:x");
         rival.fails("run", "keys-owned").await;
     }

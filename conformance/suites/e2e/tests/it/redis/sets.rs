@@ -78,7 +78,7 @@ async fn a_leaderboard_follows_rows_that_move_and_is_repaired_refilled_and_retir
         cli(&redis, &["ZREM", "board:a", "2"]).await;
         cli(&redis, &["ZADD", "board:z", "1", "1"]).await;
         contains(&differs(&redis, &sink).await, "spent");
-        sink.succeeds("verify --repair").await;
+        sink.succeeds("verify --repair --yes").await;
         assert_eq!(boards(&redis).await, expected);
 
         cli(&redis, &["SET", "board:count", "1"]).await;

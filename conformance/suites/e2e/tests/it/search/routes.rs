@@ -69,7 +69,7 @@ async fn each_value_has_its_rows_under_their_own_ids_through_moves_snapshots_and
             .await
             .unwrap();
         assert_ne!(command(&search, "verify").await.code, Some(0));
-        succeeds(&search, "verify -- --repair").await;
+        succeeds(&search, "verify -- --repair --yes").await;
         assert_eq!(ids(&search, "-old").await.unwrap(), "0 2");
 
         run(&search, &table, &["UPDATE t SET v = 'last' WHERE k <> 1"]).await;
@@ -111,20 +111,13 @@ async fn a_row_without_a_possible_alias_is_a_dead_letter_and_hidden_until_it_is_
         command(&search, "run -- --once").await;
         assert_eq!(ids(&search, "").await.unwrap(), "3");
         let letters = succeeds(&search, "dlq list").await;
-        assert_eq!(
-            letters.matches("invalid-destination").count(),
-            3,
-            "{letters}"
-        );
+        assert!(letters.contains(": 3 invalid-destination"), "{letters}");
 
         run(&search, &table, &["UPDATE t SET v = 'old' WHERE k < 3"]).await;
         succeeds(&search, "run -- --once").await;
         assert_eq!(ids(&search, "-old").await.unwrap(), "0 1 2 3");
-        assert!(
-            !succeeds(&search, "dlq list")
-                .await
-                .contains("invalid-destination")
-        );
+        let letters = succeeds(&search, "dlq list").await;
+        assert_eq!(letters.matches("(superseded)").count(), 3, "{letters}");
     }
 }
 
