@@ -43,7 +43,7 @@ use crate::checkpoint::Checkpoint;
 pub use crate::checkpoint::annotations::Gap;
 use crate::duplicates::DuplicateKeys;
 pub use crate::planted::{LedgerBug, has_ledger_bug};
-use crate::types::Timestamp;
+use crate::types::{Timestamp, View};
 
 /// Returns the tag that links an encoded checkpoint to its ledger.
 pub fn tag(checkpoint: &str) -> Option<String> {
@@ -85,10 +85,20 @@ pub struct Plan {
     /// The duplicated keys by view index, which must not be deleted from the target. A view has an
     /// entry if it is in the batch's `snapshot_of` and is watched for duplicated keys.
     pub duplicates: BTreeMap<u32, DuplicateKeys>,
+    /// The columns that choose the destination of a row, for each view in the batch's `snapshot_of`.
+    pub routed_by: BTreeMap<u32, Vec<String>>,
     /// The load to which the batch's snapshots belong, if the sink can continue an interrupted one.
     pub load: Option<Load>,
     /// Whether the batch has nothing but snapshots of added views that the sink omits.
     pub is_omitted: bool,
+}
+
+impl Plan {
+    /// Returns [`Layout::locating`] for the entries in `table` of the view at `index`.
+    pub fn locating(&self, table: &Table, index: u32, view: &View) -> Option<Layout> {
+        let routed_by = self.routed_by.get(&index).map_or(&[][..], Vec::as_slice);
+        table.layout.locating(view, routed_by)
+    }
 }
 
 /// How a write updates the ledger.

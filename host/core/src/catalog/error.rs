@@ -241,6 +241,13 @@ pub enum CatalogError {
     /// The object takes the place of a removed view in a sink that omits first snapshots, and lacks the
     /// history since the last commit.
     ReplacementLacksHistory(String),
+    /// A view is removed before the sink has committed up to the omitted snapshot of an added view.
+    RemovedBeforeStart {
+        /// The name of the removed view.
+        removed: String,
+        /// The name of the added view.
+        added: String,
+    },
     /// The omitted snapshot of an added view was interrupted, and cannot be read at the same timestamp again.
     OmissionInterrupted {
         /// The full name of the object.

@@ -328,6 +328,15 @@ impl CatalogError {
                  once with both views, which loses nothing",
                 [assign("sink.snapshot", "\"send\"")],
             ),
+            Self::RemovedBeforeStart { removed, added } => Message::new(format!(
+                "the view {removed:?} was removed before its changes had been sent up to the omitted \
+                 snapshot of {added:?}. If that view takes its place, the changes in between would be lost"
+            ))
+            .advise_with(
+                "run the sink with both views until it has caught up. If that is not possible, run {} \
+                 to send all rows of the added view",
+                [command_with("resnapshot", ["--view", added.as_str()])],
+            ),
             Self::OmissionInterrupted { object, view_error, is_supervised } => {
                 let (cause, condition) = match view_error {
                     Some(error) => (

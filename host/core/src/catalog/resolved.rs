@@ -246,6 +246,11 @@ impl ResolvedObject {
         self.routing.join(&mut view, &self.object);
         Ok(view)
     }
+
+    /// Returns the columns that choose the destination of the rows of the view named `view`.
+    pub(crate) fn routed_by(&self, view: &str) -> Vec<String> {
+        self.routing.columns(view, &self.object)
+    }
 }
 
 /// Parses the unique keys from the annotation on the root node of an `EXPLAIN` plan, such as `// {

@@ -61,7 +61,7 @@ impl Routing {
     }
 
     /// Returns the columns of `object` that the template of `view` names. The sink reports an invalid template.
-    fn columns(&self, view: &str, object: &Object) -> Vec<String> {
+    pub(super) fn columns(&self, view: &str, object: &Object) -> Vec<String> {
         let names = Vec::from_iter(object.columns.iter().map(|(column, _)| &*column.name));
         let parse = |text: &String| Template::parse_among(text, &names).ok();
         let template = self.templates.of(view).and_then(parse);

@@ -94,6 +94,16 @@ impl Layout {
         }
     }
 
+    /// Returns the layout whose key columns identify a row of `view` within its destination, or `None`
+    /// if the keys in this layout cannot. Of the columns in `routed_by`, it has those that these keys have.
+    pub fn locating(&self, view: &View, routed_by: &[String]) -> Option<Self> {
+        let mut locating = Self::identifying(view);
+        let mut routing = Self::of(view, Envelope::Diff).key;
+        routing.retain(|name, form| routed_by.contains(name) && self.key.get(name) == Some(form));
+        locating.key.append(&mut routing);
+        (self.identifies_rows_of(view) || self.key == locating.key).then_some(locating)
+    }
+
     /// Returns whether ledger keys are whole rows, as under the diff envelope.
     pub fn has_whole_rows(&self) -> bool {
         self.digested.is_empty()

@@ -59,7 +59,8 @@ impl Forecast<'_> {
     ///
     /// # Errors
     /// Returns an error if omitting the snapshot would lose the changes of a removed view, or those since
-    /// an interrupted snapshot.
+    /// an interrupted snapshot. That includes a view that is removed before it has reached the start of
+    /// this one.
     pub(crate) fn classify_addition(
         &self,
         stored: &Checkpoint,
@@ -70,6 +71,15 @@ impl Forecast<'_> {
         let Some(from) = stored.frontier else {
             return Ok(());
         };
+        if stored.annotations().starts.contains_key(&now.identity.name)
+            && !now.needs_snapshot()
+            && let Some(removed) = gone_views(stored, current).next()
+        {
+            return Err(CatalogError::RemovedBeforeStart {
+                removed: removed.name.clone(),
+                added: now.identity.name.clone(),
+            });
+        }
         let is_omitted = self.spec.omits_first_snapshots
             && now.changes == [Change::Added]
             && !is_known_view(stored, current, &now.identity);
@@ -83,7 +93,7 @@ impl Forecast<'_> {
             }
             None => self.retains(view, from),
         };
-        if !has_history && !replaced_views(stored, current).is_empty() {
+        if !has_history && !replaced_views(stored, current, self.spec.runner).is_empty() {
             let object = self.objects[view].object.name();
             return Err(CatalogError::ReplacementLacksHistory(object));
         }
@@ -104,14 +114,30 @@ pub(crate) fn is_known_view(
 }
 
 /// Returns the names of the views that the edit which has added the pending views has removed, unless they
-/// are configured again.
-pub(crate) fn replaced_views(stored: &Checkpoint, current: &[ViewIdentity]) -> BTreeSet<String> {
-    let is_gone = |old: &&ViewIdentity| !current.iter().any(|new| reads_same_object(old, new));
-    let gone = unconfigured(stored, current).filter(is_gone);
-    let mut names = stored.annotations().replaced.clone();
+/// are configured again. A view whose omitted snapshot was interrupted counts too, except under a supervisor,
+/// which never forgets such a view.
+pub(crate) fn replaced_views(
+    stored: &Checkpoint,
+    current: &[ViewIdentity],
+    runner: Runner,
+) -> BTreeSet<String> {
+    let annotations = stored.annotations();
+    let mut names = annotations.replaced.clone();
+    if runner != Runner::Supervisor {
+        names.extend(annotations.omitted_at.keys().cloned());
+    }
     names.retain(|name| current.iter().all(|new| new.name != *name));
-    names.extend(gone.map(|old| old.name.clone()));
+    names.extend(gone_views(stored, current).map(|old| old.name.clone()));
     names
+}
+
+/// Returns the views of the checkpoint whose objects are no longer read under any name.
+fn gone_views<'a>(
+    stored: &'a Checkpoint,
+    current: &[ViewIdentity],
+) -> impl Iterator<Item = &'a ViewIdentity> {
+    let is_gone = |old: &&ViewIdentity| !current.iter().any(|new| reads_same_object(old, new));
+    unconfigured(stored, current).filter(is_gone)
 }
 
 fn unconfigured<'a>(

@@ -224,6 +224,7 @@ impl SessionError {
                 CatalogError::CheckpointAhead { .. } => "checkpoint-ahead",
                 CatalogError::StandsStill { .. } => "stands-still",
                 CatalogError::ReplacementLacksHistory(_)
+                | CatalogError::RemovedBeforeStart { .. }
                 | CatalogError::OmissionInterrupted { .. } => "history-lost",
                 CatalogError::BadName(_)
                 | CatalogError::Ambiguous { .. }

@@ -374,6 +374,10 @@ impl Reader {
             self.expired.take(&taken.snapshot_of, &mut reload);
         }
         self.take_duplicates(&taken, &mut reload, cx);
+        for &index in &taken.snapshot_of {
+            let columns = self.objects[index as usize].routed_by(&self.views[index as usize].name);
+            reload.routed_by.insert(index, columns);
+        }
         self.end_omission(cx);
         Some((taken, lower, reload))
     }

@@ -70,13 +70,15 @@ impl ViewRows<'_> {
 
     /// Spools a delete for each key that is missing from the snapshot at `time` but may still be at
     /// the receiver, according to the ledger table `old`. Also repeats the rejected deletes in
-    /// `rejected_deletes`, because `old` counts them as delivered.
+    /// `rejected_deletes`, because `old` counts them as delivered. `identity` has the key columns, and
+    /// those that choose the destination, so that a row which has moved is deleted where it was.
     ///
     /// Returns the runs that replace `old`: the snapshot's entries, and in-doubt entries for the
     /// deleted keys in case the snapshot is interrupted.
     pub(super) async fn replace_with_deletes(
         &mut self,
         old: &Table,
+        identity: &Layout,
         rejected_deletes: &[Entry],
         (committed, time): (Option<Frontier>, Timestamp),
         spool: &mut Spool,
@@ -87,14 +89,13 @@ impl ViewRows<'_> {
             return Ok(marks.runs);
         }
         let mut ordinal = marks.runs.iter().map(|run| run.entries as u32).sum::<u32>();
-        let identity = Layout::identifying(self.view);
-        let present = self.keys_of(&marks.runs, &identity).await?;
-        let mut candidates = self.candidates(old, committed, &identity).await?;
-        candidates.extend(self.rejected_deletes(rejected_deletes, &identity).await?);
+        let present = self.keys_of(&marks.runs, identity).await?;
+        let mut candidates = self.candidates(old, committed, identity).await?;
+        candidates.extend(self.rejected_deletes(rejected_deletes, identity).await?);
 
         let mut present = Scan::open(self.log, &present, None).await?;
         let mut scan = Scan::open(self.log, &candidates, None).await?;
-        let key_codec = RowCodec::new(self.view, &identity, self.log.manifest.seed);
+        let key_codec = RowCodec::new(self.view, identity, self.log.manifest.seed);
         let codec = self.codec();
         let mut open = self.empty_chunk();
         let mut previous = Vec::new();

@@ -113,7 +113,7 @@ impl Ledger {
             self.log.compact(None).await?;
         }
         if self.deletes_in_snapshots() {
-            self.track_removed_views(write);
+            self.track_removed_views(write, plan);
         }
         let mut pending = Pending {
             plan: plan.clone(),
@@ -303,7 +303,7 @@ impl Ledger {
         }
         let convertible = stored
             .clone()
-            .filter(|table| table.layout.identifies_rows_of(view));
+            .and_then(|table| Some((plan.locating(&table, index, view)?, table)));
         let is_merged = self.deletes_only_own_keys(write, index) && comparable.is_some();
         // Recording a snapshot as the sink pulls it would lose the keys of a shared table in a crash
         // just after the commit.
@@ -460,9 +460,9 @@ impl Ledger {
                     let delete = |letter: Entry| (letter.change.op == "delete").then_some(letter);
                     letters = letters_of(&self.dead_letters, view, delete)?;
                 }
-                let old = convertible.unwrap_or_default();
+                let (identity, old) = convertible.unwrap_or_default();
                 marks = rows
-                    .replace_with_deletes(&old, &letters, (committed, time), spool)
+                    .replace_with_deletes(&old, &identity, &letters, (committed, time), spool)
                     .await?;
             }
             (table, marks)

@@ -3,7 +3,7 @@
 //! in the meantime.
 
 use mz_sink_core::checkpoint::Checkpoint;
-use mz_sink_core::ledger::{Layout, Table};
+use mz_sink_core::ledger::{Layout, Plan, Table};
 use mz_sink_core::session::Write;
 
 use super::Ledger;
@@ -12,10 +12,10 @@ use super::log::Log;
 impl Ledger {
     /// Marks the views that are missing from `write` as removed, and warns about deletes that
     /// cannot be sent.
-    pub(super) fn track_removed_views(&mut self, write: &Write) {
+    pub(super) fn track_removed_views(&mut self, write: &Write, plan: &Plan) {
         let sink_id = &self.sink_id;
         let manifest = &mut self.log.manifest;
-        let configured = |name: &str| write.views.iter().find(|view| view.name == name);
+        let configured = |name: &str| (0..).zip(&*write.views).find(|(_, view)| view.name == name);
         // If a view has only gained columns, ledger entries that hold whole rows can be converted
         // by filling the new columns with NULL. Deletes can then still be sent for those rows.
         let converts = self.pairs_rows || write.info.snapshot_of.is_empty();
@@ -37,9 +37,9 @@ impl Ledger {
                 None if manifest.removed.insert(name.clone()) => {
                     "the view was removed or renamed, so unless it is added again"
                 }
-                Some(view)
+                Some((index, view))
                     if warns_of_key
-                        && !table.layout.identifies_rows_of(view)
+                        && plan.locating(table, index, view).is_none()
                         && !is_converted(view, table) =>
                 {
                     "the view's key has changed, so"

@@ -136,6 +136,8 @@ impl Reader {
     /// Starts again with all views, if the batch that was just taken has omitted snapshots.
     pub(super) fn end_omission(&mut self, cx: &mut Context) {
         if self.omits_at.take().is_some() {
+            // A run-once session must bring the other views up to the snapshots, which can be newer.
+            self.goal = None;
             self.backlog.clear(cx);
             self.look_up_again(cx);
         }

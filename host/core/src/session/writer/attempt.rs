@@ -89,7 +89,7 @@ impl Writer {
         if let Some(earlier) = earlier
             && self.spec.sends_events()
         {
-            self.annotations.replaced = replaced_views(earlier, &self.identities);
+            self.annotations.replaced = replaced_views(earlier, &self.identities, self.spec.runner);
         }
         let recorded = self.annotations.binding.and_then(|binding| binding.release);
         let release = self.origin.release.or(recorded);

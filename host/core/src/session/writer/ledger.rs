@@ -29,6 +29,8 @@ pub(in crate::session) struct Reload {
     /// The duplicated keys of each watched view, which must not be deleted. See
     /// [`Plan::duplicates`].
     pub(in crate::session) duplicates: BTreeMap<u32, DuplicateKeys>,
+    /// See [`Plan::routed_by`].
+    pub(in crate::session) routed_by: BTreeMap<u32, Vec<String>>,
 }
 
 #[derive(Debug, Default)]
@@ -263,6 +265,7 @@ impl Writer {
             resync_of: reload.resync_of,
             selections: reload.selections,
             duplicates: reload.duplicates,
+            routed_by: reload.routed_by,
             // Without this, an event receiver that stores rows would get an added column's value
             // only when each row next changes.
             sends_added_columns: self.spec.stores_state,

@@ -11,9 +11,8 @@ async fn streams(redis: &Redis) -> Vec<String> {
     let mut streams = Vec::new();
     for key in redis.keys("events:*").await.unwrap() {
         let entries = cli(redis, &["XRANGE", &key, "-", "+"]).await;
-        let ops = entries
-            .lines()
-            .filter(|line| matches!(*line, "put" | "delete"));
+        let fields = entries.lines().zip(entries.lines().skip(1));
+        let ops = fields.filter_map(|(name, value)| (name == "op").then_some(value));
         streams.push(format!("{key} {}", Vec::from_iter(ops).join(" ")));
     }
     streams
@@ -49,6 +48,28 @@ async fn a_row_that_moves_leaves_one_stream_and_enters_another() {
         assert!(letters.contains(": 1 invalid-destination"), "{letters}");
         let rival = Sink::stream(&redis, "rival", &table, "events:x");
         rival.fails("run", "keys-owned").await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Redis"]
+async fn a_repeated_snapshot_deletes_a_row_in_the_stream_that_it_has_left() {
+    for formats in [
+        ["plain", "plain"],
+        ["before-after", "before-after"],
+        ["plain", "before-after"],
+        ["before-after", "plain"],
+    ] {
+        let redis = Redis::start().await.unwrap();
+        let table = filled(&redis, 2).await;
+        let [first, second] = formats
+            .map(|format| routed(&redis, &table).with(&format!("event_format = '{format}'")));
+        drop(first.start().await);
+        sql(&redis, &table, "UPDATE $t SET v = 'b' WHERE k = 0").await;
+        second.succeeds("resnapshot --yes").await;
+        drop(second.start().await);
+        let expected = ["events:b put", "events:v0 put delete", "events:v1 put put"];
+        assert_eq!(streams(&redis).await, expected, "{formats:?}");
     }
 }
 

@@ -169,6 +169,54 @@ async fn a_replacement_without_the_history_stops_until_its_snapshot_is_sent_or_i
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long-running"]
+async fn a_view_is_removed_only_once_it_has_reached_the_start_of_an_added_one() {
+    for sends_all_rows in [false, true] {
+        let mut site = Site::new().await;
+        site.configure_views(&[BLUE], "", IGNORE);
+        assert_eq!(site.keys_of_run().await, [0; 0]);
+        site.sql(&["INSERT INTO data.blue VALUES (7, 'bad')"]).await;
+        site.configure_views(&[BLUE, ORDERS], "", IGNORE);
+        site.receiver.refuse(|_| Some(401));
+        site.command("run --once", 1).await;
+        site.receiver.refuse(|_| None);
+        site.configure_views(&[ORDERS], "", IGNORE);
+        for command in ["check", "run --once"] {
+            let output = site.command(command, 1).await;
+            assert!(output.contains("with both views until"), "{output}");
+        }
+        if sends_all_rows {
+            site.command("resnapshot --view orders --yes", 0).await;
+        } else {
+            site.configure_views(&[BLUE, ORDERS], "", IGNORE);
+        }
+        assert!(site.keys_of_run().await.contains(&7));
+        site.configure_views(&[ORDERS], "", IGNORE);
+        assert_eq!(site.keys_of_run().await, [0; 0]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
+async fn a_view_that_replaces_an_interrupted_one_needs_the_history() {
+    let mut site = Site::new().await;
+    site.configure_views(&[BLUE], "", IGNORE);
+    assert_eq!(site.keys_of_run().await, [0; 0]);
+    site.configure_views(&[BLUE, GREEN], "", IGNORE);
+    let green = "materialize.data.green";
+    site.stall_omission(green).await.kill_9().unwrap();
+    site.control.stall_stream(green, false).unwrap();
+    let renamed = "{ object = 'data.green', key = 'k', name = 'other' }";
+    site.configure_views(&[BLUE, renamed], "", IGNORE);
+    let output = site.command("run --once", 1).await;
+    assert!(output.contains("takes the place of"), "{output}");
+    for views in [&[BLUE][..], &[BLUE, renamed]] {
+        site.configure_views(views, "", IGNORE);
+        assert_eq!(site.keys_of_run().await, [0; 0]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
 async fn a_replacement_still_stops_after_a_failed_attempt_to_send_its_snapshot() {
     let mut site = Site::new().await;
     site.configure_views(&[ORDERS, BLUE], "", IGNORE);
