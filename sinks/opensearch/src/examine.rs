@@ -73,7 +73,8 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
             ))
             .advise("name a column, or use a name without braces"),
         );
-        if self.control.stored().is_none() && self.own_indices()?.is_empty() {
+        let is_new = self.control.stored().is_none() && self.own_indices()?.is_empty();
+        if is_new || !self.document.stored_templates().is_empty() {
             return findings.refuse(self.client.host());
         }
         findings.report(self.client.host(), Level::Warn);

@@ -204,6 +204,28 @@ impl Route {
     }
 }
 
+/// Whether a template with these `literals` can give `name`, judging by its first and last.
+fn can_give(literals: &[String], name: &str) -> bool {
+    let [first, .., last] = literals else {
+        return false;
+    };
+    let values = name
+        .strip_prefix(first)
+        .and_then(|rest| rest.strip_suffix(last));
+    values.is_some_and(|values| !values.is_empty())
+}
+
+/// Whether a field in `mapping` has `copy_to` with the field `name`.
+fn is_copied_to(mapping: &Value, name: &str) -> bool {
+    let targets = &mapping["copy_to"];
+    let mut members = mapping.as_object().into_iter().flatten();
+    targets == name
+        || targets
+            .as_array()
+            .is_some_and(|all| all.iter().any(|target| target == name))
+        || members.any(|(_, member)| is_copied_to(member, name))
+}
+
 /// The field in which a term finds exactly the rows with one value of `column`.
 fn filter_field(table: &Table, column: usize) -> Result<String, Error> {
     let field = table.fields.iter().find(|field| field.column == column);
@@ -220,6 +242,13 @@ fn filter_field(table: &Table, column: usize) -> Result<String, Error> {
         })
     };
     let name = field.and_then(|field| exact_name(table, field));
+    if let Some(field) = field.filter(|field| is_copied_to(&table.mapping, &field.name)) {
+        let problem = format!(
+            "sink.alias filters by `{}`, but another field is copied to it",
+            field.name
+        );
+        return Err(invalid(problem).advise("copy to another field"));
+    }
     name.filter(is_exact).ok_or_else(|| {
         let column = &table.columns[column].name;
         invalid(format!(
@@ -255,6 +284,36 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
             return Ok(());
         };
         Err(route.template.impossible(&rule))
+    }
+
+    /// Fails if readers could take an alias that has all rows of a view for that of a value. The names of
+    /// both depend on whether the sink has one view or several.
+    pub(crate) fn check_covering_aliases(&self) -> Result<(), Error> {
+        let routes = self.tables.iter().filter_map(|table| table.route.as_ref());
+        let configured =
+            Vec::from_iter(routes.map(|route| route.template.template().literals.clone()));
+        let find = |aliases: &[String], templates: &[Vec<String>]| {
+            let is_taken =
+                |alias: &&String| templates.iter().any(|literals| can_give(literals, alias));
+            let alias = aliases.iter().find(is_taken)?;
+            Some(format!(
+                "the alias `{alias}` has the rows of all values, but is named like that of one value"
+            ))
+        };
+        if let Some(problem) = find(&self.aliases, &configured) {
+            return Err(
+                invalid(problem).advise("give `alias` a prefix that `index` does not begin with")
+            );
+        }
+        let former = Vec::from_iter(self.document.former_aliases().into_keys());
+        let problem = find(&former, &configured)
+            .or_else(|| find(&self.aliases, &self.document.stored_templates()));
+        problem.map_or(Ok(()), |problem| {
+            Err(Error::permanent("settings-changed", problem).advise(
+                "restore the sink's views and settings. To make this change, run `mz-wasm-sink retire` with \
+                 them and start again, or start another sink with another `index`",
+            ))
+        })
     }
 
     /// Fails if `index` names a column, and the sink has indices from when it took the braces literally.

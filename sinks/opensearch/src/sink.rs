@@ -360,6 +360,7 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
         };
         sink.check_not_verbatim(index)?;
         sink.read_control()?;
+        sink.check_covering_aliases()?;
         sink.examine()?;
         sink.check_placeholder(index)?;
         let stored = sink.control.text().map(str::to_owned);

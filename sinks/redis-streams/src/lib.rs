@@ -227,6 +227,9 @@ fn prepare<H: Redis + Log>(
     let patterns = patterns(streams);
     if !write.store.holds(&patterns, frontier)? {
         let owner = write.store.owner()?;
+        for streams in streams {
+            streams.check_keeps_columns(owner.streams())?;
+        }
         for streams in continued {
             streams.check_continues(owner.streams())?;
         }
@@ -367,7 +370,9 @@ fn append(
                 streams[row.view].of_change(&change, row.row.get());
             // One stream's entry does not prove that a row has reached both.
             let position = former.is_none().then_some(row.position);
-            if let Some(former) = former {
+            // The former stream got the event when it was first rejected.
+            let is_rejected_again = current.is_err() && reader.info.is_repair();
+            if let Some(former) = former.filter(|_| !is_rejected_again) {
                 push(former, arguments.clone(), None)?;
             }
             match current {
@@ -405,6 +410,9 @@ impl<H: Redis + Log> Diagnose for StreamsSink<H> {
             .check_claim(&claim(&patterns(&self.streams)), |_, _| Ok(false))?;
         let checkpoint = self.store.checkpoint()?;
         let owner = self.store.owner()?;
+        for own in &self.streams {
+            own.check_keeps_columns(owner.streams())?;
+        }
         let mut streams = Vec::new();
         for own in continued(&self.streams, checkpoint.as_deref(), &[]) {
             own.check_continues(owner.streams())?;

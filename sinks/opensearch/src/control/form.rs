@@ -5,6 +5,7 @@
 //! control document records the form of each view, and only a new index gets the configured one.
 
 use mz_sink_guest::{Error, View};
+use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
 use super::Document;
@@ -47,6 +48,15 @@ impl<'a> Effect<'a> {
 }
 
 impl Document {
+    /// The literal parts of each template that has given stored documents their aliases.
+    pub(crate) fn stored_templates(&self) -> Vec<Vec<String>> {
+        let views = self.stored("active").as_object().into_iter().flatten();
+        let literals = |(view, _): (&String, _)| {
+            Vec::deserialize(&self.stored_form(view)?["routes"][view][1]).ok()
+        };
+        views.filter_map(literals).collect()
+    }
+
     /// Fails if the configured form does not fit the stored documents of a view.
     pub(crate) fn check_form(&self, view: usize) -> Result<(), Error> {
         let view = &self.views[view];

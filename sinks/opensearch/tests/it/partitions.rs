@@ -178,6 +178,26 @@ fn a_literal_name_that_would_now_route_stops_with_both_ways_on() {
 }
 
 #[test]
+fn no_change_of_the_views_gives_the_name_of_a_value_to_all_rows() {
+    let two = [view("v"), view("w")];
+    for settings in [
+        json!({ "index": "docs-{k}" }),
+        json!({ "alias": "docs-{k}" }),
+    ] {
+        for (before, after) in [(&two[..1], &two[..]), (&two[..], &two[..1])] {
+            let search = Search::start();
+            Worker::with(&search, &settings, before).load(100, &[("a", Some("1"))]);
+            let message = told(search.open(&settings, after).err().unwrap()).2;
+            assert!(
+                message.contains("named like that of one value"),
+                "{message}"
+            );
+            assert!(search.open(&settings, before).is_ok());
+        }
+    }
+}
+
+#[test]
 fn settings_that_could_mix_up_values_are_refused() {
     let search = Search::emulated();
     let folded = json!({ "v": { "type": "keyword", "normalizer": "lowercase" } });
@@ -192,6 +212,14 @@ fn settings_that_could_mix_up_values_are_refused() {
             "cannot be combined",
         ),
         (json!({ "alias": "tenants" }), "names no column"),
+        (
+            json!({ "index": "docs-all", "alias": "docs-{v}" }),
+            "named like that of one value",
+        ),
+        (
+            json!({ "alias": "t-{v}", "fields": { "k": { "type": "keyword", "copy_to": ["v"] } } }),
+            "another field is copied to it",
+        ),
         (json!({ "alias": "t-{w}" }), "lacks such a column"),
         (
             json!({ "alias": "t-{v}", "fields": folded }),

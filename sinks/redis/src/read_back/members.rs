@@ -1,8 +1,8 @@
 //! Reads the members of sets back as rows.
 
-use mz_sink_guest::Result;
 use mz_sink_guest::json::push_text;
 use mz_sink_guest::redis::Redis;
+use mz_sink_guest::{Error, Result};
 use redis_fence::Shape;
 
 use super::Rows;
@@ -37,9 +37,9 @@ impl<H: Redis> RedisSink<H> {
             room -= entries.len();
             let key_values = layout.pattern.parse(&key).unwrap_or_default();
             for [member, score] in &entries {
-                if let Some(row) = member_row(layout, set, &key_values, member, score) {
-                    rows.push(|out| out.extend(row));
-                }
+                let row = member_row(layout, set, &key_values, member, score);
+                let row = row.ok_or_else(|| foreign_member(layout, set))?;
+                rows.push(|out| out.extend(row));
             }
             if !surplus.is_empty() {
                 let entries = Some(surplus);
@@ -48,6 +48,17 @@ impl<H: Redis> RedisSink<H> {
         }
         Ok(())
     }
+}
+
+/// A repair deletes by key, and no key stands for such a member.
+fn foreign_member(layout: &Layout, set: SetColumns) -> Error {
+    let view = &layout.view;
+    let message = format!(
+        "a set of view `{}` has a member that the column `{}` cannot have there",
+        view.name, view.columns[set.member].name
+    );
+    Error::permanent("foreign-member", message)
+        .advise("to remove such members, run `mz-wasm-sink resnapshot`")
 }
 
 /// Returns a member as a JSON object, or `None` if no row can have that member in this set.

@@ -46,6 +46,10 @@ async fn a_row_that_moves_leaves_one_stream_and_enters_another() {
         assert_eq!(streams(&redis).await, expected);
         let letters = sink.succeeds("dlq list").await;
         assert!(letters.contains(": 1 invalid-destination"), "{letters}");
+        host.kill_9().unwrap();
+        let replay = redis.ends("dlq replay --all --yes", &sink.config, 1);
+        replay.await.unwrap();
+        assert_eq!(streams(&redis).await, expected);
         let rival = Sink::stream(&redis, "rival", &table, "events:x");
         rival.fails("run", "keys-owned").await;
     }
@@ -71,6 +75,24 @@ async fn a_repeated_snapshot_deletes_a_row_in_the_stream_that_it_has_left() {
         let expected = ["events:b put", "events:v0 put delete", "events:v1 put put"];
         assert_eq!(streams(&redis).await, expected, "{formats:?}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Redis"]
+async fn a_view_that_loses_the_routing_column_stops_the_sink() {
+    let redis = Redis::start().await.unwrap();
+    let table = filled(&redis, 1).await;
+    let sink = routed(&redis, &table).with("event_format = 'before-after'");
+    drop(sink.start().await);
+    for statement in [
+        "DROP TABLE $t",
+        "CREATE TABLE $t (k int, w text)",
+        "INSERT INTO $t VALUES (5, 'a')",
+    ] {
+        sql(&redis, &table, statement).await;
+    }
+    sink.fails("run", "no longer has that column").await;
+    assert_eq!(streams(&redis).await, ["events:v0 put"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

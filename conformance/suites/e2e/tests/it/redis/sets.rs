@@ -81,6 +81,15 @@ async fn a_leaderboard_follows_rows_that_move_and_is_repaired_refilled_and_retir
         sink.succeeds("verify --repair --yes").await;
         assert_eq!(boards(&redis).await, expected);
 
+        cli(&redis, &["ZADD", "board:a", "9", "nobody"]).await;
+        contains(
+            &redis.ends("verify", &sink.config, 3).await.unwrap(),
+            "resnapshot",
+        );
+        sink.succeeds("resnapshot --yes").await;
+        drop(sink.start().await);
+        assert_eq!(boards(&redis).await, expected);
+
         cli(&redis, &["SET", "board:count", "1"]).await;
         sink.succeeds("retire --yes").await;
         assert_eq!(redis.keys("board:*").await.unwrap(), ["board:count"]);
