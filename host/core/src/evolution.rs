@@ -209,6 +209,11 @@ impl SchemaPolicy {
         config: &SessionConfig,
     ) -> Result<Reconciled, CatalogError> {
         let mut now = object.identity(&view, config.envelope);
+        for then in &stored.views {
+            if then.name == now.name || then.object == now.object {
+                (self.routing).check_keeps_columns(&view.name, then, object)?;
+            }
+        }
         let Some(then) = stored.views.iter().find(|then| then.name == view.name) else {
             return Ok(Reconciled {
                 view,

@@ -18,7 +18,7 @@ mod spec;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use addition::{is_known_view, replaced_views};
+pub(crate) use addition::{check_removals, is_known_view, replaced_views};
 pub use decision::{Cause, LedgerState, Recovery, Timing, decide};
 pub use forecast::Forecast;
 pub use spec::{DEFAULT_HOLD_LIMIT, Runner, SinkSpec};

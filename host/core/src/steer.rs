@@ -9,6 +9,7 @@ use crate::checkpoint::target::OtherRows;
 use crate::checkpoint::{
     Annotations, Checkpoint, CheckpointError, CommandState, Nonce, ViewIdentity,
 };
+use crate::recovery::check_removals;
 use crate::types::{Envelope, Frontier, Guarantee};
 
 /// Why an operator's command cannot produce a checkpoint. Never contains row values.
@@ -140,8 +141,9 @@ pub fn ask_for_snapshot(
 /// replaces one of them later.
 ///
 /// # Errors
-/// Returns [`SteerError::NothingCommitted`] if nothing is committed and nothing differs, and
-/// [`SteerError::NoView`] if one of `views` is unknown.
+/// Returns [`SteerError::NothingCommitted`] if nothing is committed and nothing differs,
+/// [`SteerError::NoView`] if one of `views` is unknown, and [`SteerError::Refused`] if the removal of a view
+/// would lose changes that the snapshots do not make up for.
 pub fn accept_changes(
     found: &Checkpoint,
     configured: &[ViewIdentity],
@@ -160,6 +162,9 @@ pub fn accept_changes(
             annotations.accept(now);
             view.needs_snapshot = true;
             differs = true;
+        }
+        if !is_selected && !view.needs_snapshot {
+            check_removals(found, configured, &now.name)?;
         }
         next.views.push(view);
     }

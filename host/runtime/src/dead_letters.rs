@@ -5,7 +5,9 @@ mod delivered;
 mod locate;
 pub(crate) mod once;
 pub(crate) mod ownership;
+mod replay;
 mod retired;
+mod selected;
 pub(crate) mod store;
 mod writer;
 
@@ -15,13 +17,13 @@ use std::path::PathBuf;
 use mz_sink_config::Config;
 use mz_sink_core::classify::ErrorClass;
 use mz_sink_core::dead_letter::Entry;
+use mz_sink_core::dead_letter::index::digest;
 use mz_sink_core::session::SessionError;
 use mz_sink_driver::{LetterFile, RepairHooks, ReplayFailure};
 use mz_sink_message::{Message, command, plural, setting};
 use mz_sink_replay::read::ReplayOptions;
-use mz_sink_replay::{Entries, Replayed, Stays};
+use mz_sink_replay::{Entries, Replayed};
 
-use self::delivered::Reopened;
 use crate::checkpoint_ops::write_failure;
 use crate::deployment::Deployment;
 use crate::failure::Failure;
@@ -35,7 +37,9 @@ pub use delivered::Delivered;
 pub(crate) use delivered::record_complete_view;
 use locate::DOUBT;
 pub use locate::{admit_removal, locate, other_partitions};
+pub use replay::replay_into;
 pub use retired::{Retired, RetiredStore, is_retired_key, retire};
+pub use selected::Selected;
 pub use store::{LetterStore, file_failure};
 use store::{OpenTable, table, table_failure};
 pub(crate) use writer::WorkerDeadLetters;
@@ -118,86 +122,12 @@ pub fn counted(count: usize) -> String {
     plural::counted(count, "dead letter", "dead letters")
 }
 
-/// Removes the entries with these ids from a locked store and returns a summary.
-pub fn remove(store: &mut dyn LetterStore, ids: &BTreeSet<String>) -> Result<String, Failure> {
-    store.retain(&|entry| !ids.contains(&entry.id))?;
+/// Removes the `selected` entries from a locked store and returns a summary.
+pub fn remove(store: &mut dyn LetterStore, mut selected: Selected) -> Result<String, Failure> {
+    let ids = selected.iter().map(|entry| Ok(digest(&entry?.id)));
+    let ids = ids.collect::<Result<BTreeSet<_>, Failure>>()?;
+    store.retain(&|entry| !ids.contains(&digest(&entry.id)))?;
     Ok(format!("{} discarded", counted(ids.len())))
-}
-
-/// Replays entries and removes those that were written. Returns a summary, and whether all were
-/// written.
-pub async fn replay_into(
-    store: &mut dyn LetterStore,
-    deployment: &Deployment,
-    chosen: Vec<Entry>,
-    is_dry_run: bool,
-) -> Result<(String, bool), Failure> {
-    let declaration = &deployment.inspection.declaration;
-    let settings = &deployment.config.sink;
-    let is_set = |name: &str| !settings[name].is_null();
-    let options = ReplayOptions {
-        keeps_deleted_rows: declaration
-            .keeps_deleted_rows
-            .as_deref()
-            .is_some_and(is_set),
-        stores_state: declaration.stores_state.holds(settings),
-        replays_snapshots: declaration.replays_snapshots.holds(settings),
-        pairs_rows: deployment.pairs_rows(),
-        is_rehearsal: is_dry_run,
-        ..ReplayOptions::default()
-    };
-    let count = chosen.len();
-    // An old event makes the receiver wrong until the current row has followed it, even if this
-    // process dies in between.
-    let sends_events = options.sends_events(&deployment.session()) || options.pairs_rows;
-    let reopened =
-        (sends_events && !is_dry_run).then(|| Reopened::new(&deployment.config, &chosen));
-    let mut delivered = Vec::new();
-    let hooks = RepairHooks {
-        delivered: Some(&mut delivered),
-        ..RepairHooks::default()
-    };
-    let outcome = rewrite(deployment, chosen.into(), options, hooks).await;
-    if let Some(reopened) = reopened {
-        let has_written = outcome.is_ok() || !delivered.is_empty();
-        let untouched = outcome.as_deref().map(untouched_keys).unwrap_or_default();
-        reopened.restore(|key| !has_written || untouched.contains(key));
-    }
-    let done: BTreeSet<_> = replayed_entries(outcome.as_ref().unwrap_or(&delivered))
-        .filter(|(replayed, entry)| replayed.stays(entry).is_none())
-        .map(|(_, entry)| entry.id.clone())
-        .collect();
-    if !is_dry_run && (outcome.is_ok() || !done.is_empty()) {
-        store.retain(&|entry| !done.contains(&entry.id))?;
-    }
-    match outcome {
-        Ok(replayed) => Ok(report(&replayed, done.len(), is_dry_run)),
-        Err(failure) if done.is_empty() => Err(failure),
-        Err(failure) => {
-            let left = count - done.len();
-            let done = counted(done.len());
-            let progress = format!("{done} replayed, and {left} left for the next replay: ");
-            Err(failure.map_message(|message| message.after(&progress)))
-        }
-    }
-}
-
-/// Returns the keys whose only event a finished replay has not delivered. A rejection does not show which
-/// of several events of a key it has hit.
-fn untouched_keys(replayed: &[Replayed]) -> BTreeSet<&str> {
-    let mut seen = BTreeSet::new();
-    let mut untouched = BTreeSet::new();
-    for (group, entry) in replayed_entries(replayed) {
-        let is_undelivered = group
-            .stays(entry)
-            .is_some_and(|why| why != Stays::NoFollowUp);
-        if seen.insert(&entry.key) && is_undelivered {
-            untouched.insert(entry.key.as_str());
-        } else {
-            untouched.remove(entry.key.as_str());
-        }
-    }
-    untouched
 }
 
 /// Writes the keys of `entries` as their views have them, for a replay or a repair.
@@ -236,31 +166,4 @@ pub fn replay_failure(error: ReplayFailure) -> Failure {
         ReplayFailure::Write(cause) => write_failure(cause),
         _ => Failure::failed("dead-letter", error.message()),
     }
-}
-
-/// Iterates over all replayed dead letters, each paired with the replay result of its view.
-fn replayed_entries(replayed: &[Replayed]) -> impl Iterator<Item = (&Replayed, &Entry)> {
-    let all = replayed.iter();
-    all.flat_map(|replayed| replayed.entries.iter().map(move |entry| (replayed, entry)))
-}
-
-fn report(replayed: &[Replayed], done: usize, is_dry_run: bool) -> (String, bool) {
-    let rows: usize = replayed.iter().map(Replayed::rows_written).sum();
-    let rows = plural::counted(rows, "row", "rows");
-    let verb = if is_dry_run {
-        "would be replayed"
-    } else {
-        "replayed"
-    };
-    let mut text = format!("{} {verb} with {rows}\n", counted(done));
-    let mut stay = std::collections::BTreeMap::new();
-    for (replayed, entry) in replayed_entries(replayed) {
-        if let Some(why) = replayed.stays(entry) {
-            *stay.entry(why).or_insert(0) += 1;
-        }
-    }
-    for (why, count) in &stay {
-        text += &format!("{} kept: {why}\n", counted(*count));
-    }
-    (text, stay.is_empty())
 }

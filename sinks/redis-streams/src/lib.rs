@@ -227,9 +227,6 @@ fn prepare<H: Redis + Log>(
     let patterns = patterns(streams);
     if !write.store.holds(&patterns, frontier)? {
         let owner = write.store.owner()?;
-        for streams in streams {
-            streams.check_keeps_columns(owner.streams())?;
-        }
         for streams in continued {
             streams.check_continues(owner.streams())?;
         }
@@ -410,9 +407,6 @@ impl<H: Redis + Log> Diagnose for StreamsSink<H> {
             .check_claim(&claim(&patterns(&self.streams)), |_, _| Ok(false))?;
         let checkpoint = self.store.checkpoint()?;
         let owner = self.store.owner()?;
-        for own in &self.streams {
-            own.check_keeps_columns(owner.streams())?;
-        }
         let mut streams = Vec::new();
         for own in continued(&self.streams, checkpoint.as_deref(), &[]) {
             own.check_continues(owner.streams())?;

@@ -8,7 +8,7 @@ use mz_sink_guest::wording::invalid;
 use mz_sink_guest::{Error, Failure, Result, View};
 use redis_fence::{FULL_SCAN_COUNT, KEY_PREFIX, Pattern, Shape, Store, first_cursor};
 
-const LITERAL_BRACES: &str = "to keep the braces as a hash tag, double them, as in {{tenant}}";
+const LITERAL_BRACES: &str = "to keep the braces as a hash tag, write each brace twice";
 
 /// Where the changes of one view go.
 pub(crate) struct Streams {
@@ -17,8 +17,6 @@ pub(crate) struct Streams {
     template: Option<RowTemplate>,
     /// The pattern of a sink that takes the setting literally, braces included.
     verbatim: Pattern,
-    /// A name in braces that is no column, and so a hash tag.
-    tag: Option<String>,
 }
 
 /// The streams that get one change.
@@ -57,10 +55,7 @@ impl Streams {
             }
             None => Pattern::stream(name, &parsed.literals[0]),
         };
-        let braced = key.and_then(|key| Template::parse(key).ok());
-        let mut braced = braced.into_iter().flat_map(|template| template.columns);
         Ok(Self {
-            tag: braced.find(|name| !parsed.columns.contains(name)),
             pattern,
             template,
             verbatim: Pattern::stream(name, key.unwrap_or(name)),
@@ -70,26 +65,6 @@ impl Streams {
     /// Whether columns choose the stream.
     pub fn is_routed(&self) -> bool {
         self.template.is_some()
-    }
-
-    /// Fails if braces that have named a column no longer do, so that the rows of all values would share a
-    /// stream. `recorded` are the sink's streams so far.
-    pub fn check_keeps_columns(&self, recorded: &[Pattern]) -> Result {
-        let view = &self.pattern.view;
-        let setting = self.verbatim.literal().unwrap_or_default();
-        let had_more =
-            |old: &Pattern| old.view == *view && old.has_more_columns(&self.pattern, setting);
-        match &self.tag {
-            Some(tag) if recorded.iter().any(had_more) => {
-                let message = format!(
-                    "sink.streams.{view} names `{tag}`, but the view no longer has that column"
-                );
-                Err(Error::permanent("schema-conflict", message).advise(
-                    "restore the column, or change the setting and run `mz-wasm-sink resnapshot`",
-                ))
-            }
-            _ => Ok(()),
-        }
     }
 
     /// Fails if the view cannot continue without a snapshot. `recorded` are the sink's streams so far.

@@ -193,6 +193,13 @@ pub enum CatalogError {
         /// A column that has begun to choose the destination.
         added: Option<String>,
     },
+    /// A setting routes rows by a column that the view has lost.
+    RoutingColumnLost {
+        /// The name of the view.
+        view: String,
+        /// The name of the column.
+        column: String,
+    },
     /// The object has its own timeline, so its timestamps cannot be compared with those of the
     /// other views.
     OwnTimeline(String),

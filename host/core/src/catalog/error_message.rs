@@ -275,6 +275,11 @@ impl CatalogError {
                 "the rows of {view:?} were routed by other columns than the sink's settings name in braces"
             ))
             .advise_with(REVERT, [resnapshot()]),
+            Self::RoutingColumnLost { view, column } => Message::new(format!(
+                "{{{column}}} in the sink's settings routes the rows of {view:?}, but the view no longer has \
+                 that column"
+            ))
+            .advise_with("restore the column, or take it out of the setting and run {}", [resnapshot()]),
             Self::OwnTimeline(name) => Message::new(format!(
                 "{name} gets its timestamps from a source with ENVELOPE MATERIALIZE, so it cannot be \
                  read together with other objects"

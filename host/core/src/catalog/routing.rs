@@ -8,7 +8,8 @@ use std::collections::BTreeMap;
 use mz_sink_text::Template;
 use serde_json::Value;
 
-use super::Object;
+use super::{CatalogError, Object};
+use crate::checkpoint::ViewIdentity;
 use crate::declaration::DeclaredRouting;
 use crate::types::View;
 
@@ -63,9 +64,33 @@ impl Routing {
     /// Returns the columns of `object` that the template of `view` names. The sink reports an invalid template.
     pub(super) fn columns(&self, view: &str, object: &Object) -> Vec<String> {
         let names = Vec::from_iter(object.columns.iter().map(|(column, _)| &*column.name));
-        let parse = |text: &String| Template::parse_among(text, &names).ok();
+        self.columns_among(view, &names)
+    }
+
+    fn columns_among(&self, view: &str, names: &[&str]) -> Vec<String> {
+        let parse = |text: &String| Template::parse_among(text, names).ok();
         let template = self.templates.of(view).and_then(parse);
         template.map_or_else(Vec::new, |template| template.columns)
+    }
+
+    /// Refuses a template of `view` that names a column of `then` which `object` lacks. The sink could take
+    /// those braces literally, and send the rows of all values to one place.
+    pub(crate) fn check_keeps_columns(
+        &self,
+        view: &str,
+        then: &ViewIdentity,
+        object: &Object,
+    ) -> Result<(), CatalogError> {
+        let names = Vec::from_iter(then.columns.iter().map(|(name, _)| name.as_str()));
+        let kept = self.columns(view, object);
+        let mut named = self.columns_among(view, &names).into_iter();
+        match named.find(|column| !kept.contains(column)) {
+            Some(column) => Err(CatalogError::RoutingColumnLost {
+                view: view.into(),
+                column,
+            }),
+            None => Ok(()),
+        }
     }
 
     /// Returns the key of a view whose rows are members of sets: the columns that name the set, and the
@@ -101,7 +126,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::catalog::{CatalogError, ResolvedObject, SINGLETON_KEY, check_identity};
+    use crate::catalog::{ResolvedObject, SINGLETON_KEY, check_identity};
     use crate::declaration::Declaration;
     use crate::types::{Column, ColumnType, Envelope};
 

@@ -71,14 +71,8 @@ impl Forecast<'_> {
         let Some(from) = stored.frontier else {
             return Ok(());
         };
-        if stored.annotations().starts.contains_key(&now.identity.name)
-            && !now.needs_snapshot()
-            && let Some(removed) = gone_views(stored, current).next()
-        {
-            return Err(CatalogError::RemovedBeforeStart {
-                removed: removed.name.clone(),
-                added: now.identity.name.clone(),
-            });
+        if !now.needs_snapshot() {
+            check_removals(stored, current, &now.identity.name)?;
         }
         let is_omitted = self.spec.omits_first_snapshots
             && now.changes == [Change::Added]
@@ -99,6 +93,23 @@ impl Forecast<'_> {
         }
         now.changes = vec![Change::AddedWithoutSnapshot { has_history }];
         Ok(())
+    }
+}
+
+/// Refuses the removal of a view before the checkpoint has reached the start of the view named `added`.
+pub(crate) fn check_removals(
+    stored: &Checkpoint,
+    current: &[ViewIdentity],
+    added: &str,
+) -> Result<(), CatalogError> {
+    match gone_views(stored, current).next() {
+        Some(removed) if stored.annotations().starts.contains_key(added) => {
+            Err(CatalogError::RemovedBeforeStart {
+                removed: removed.name.clone(),
+                added: added.into(),
+            })
+        }
+        _ => Ok(()),
     }
 }
 

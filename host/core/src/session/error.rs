@@ -213,6 +213,7 @@ impl SessionError {
                 CatalogError::Replaced { .. } | CatalogError::GoesOn(_) => "object-replaced",
                 CatalogError::ConfigurationChanged { .. }
                 | CatalogError::RoutingChanged { .. }
+                | CatalogError::RoutingColumnLost { .. }
                 | CatalogError::OtherViews { .. }
                 | CatalogError::OtherInputs(_)
                 | CatalogError::SameName(_) => "configuration-changed",

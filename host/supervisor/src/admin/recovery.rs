@@ -86,7 +86,15 @@ impl Executor {
     pub async fn execute(&mut self, command: Command) -> Result<Value, Failure> {
         let message = |summary: String| json!({ "message": summary });
         Ok(match command {
-            Command::ListDeadLetters => json!(self.dead_letters(&Default::default()).await?),
+            Command::ListDeadLetters => {
+                let mut letters = Vec::new();
+                let mut push = |letter| {
+                    letters.push(letter);
+                    Ok(())
+                };
+                self.dead_letters(&Default::default(), &mut push).await?;
+                json!(letters)
+            }
             Command::ShowDeadLetter(id) => self.dead_letter(id).await?,
             Command::Replay { ids, dry_run } => json!(self.replay(ids, dry_run).await?),
             Command::Discard(ids) => message(self.discard(ids).await?),

@@ -1,12 +1,12 @@
 //! Lists, shows, replays and discards dead letters.
 
-use std::collections::BTreeSet;
-
 use mz_sink_admin::recovery::{DeadLetterSummary, ReplayReport};
 use mz_sink_core::dead_letter::{Entry, Selection};
 use mz_sink_driver::LetterFile;
 use mz_sink_runtime::Failure;
-use mz_sink_runtime::dead_letters::{self, Delivered, LetterStore, counted, file_failure};
+use mz_sink_runtime::dead_letters::{
+    self, Delivered, LetterStore, Selected, counted, file_failure,
+};
 use serde_json::Value;
 
 use super::{Executor, Subject};
@@ -24,13 +24,6 @@ enum Access {
 /// The dead-letter store, or `None` if the sink has not created its dead-letter file yet.
 type Store = Option<Box<dyn LetterStore>>;
 
-/// What was taken from the selected dead letters of a store, the oldest first.
-struct Selected<T> {
-    letters: Vec<T>,
-    /// The number of dead letters of other sinks.
-    others: usize,
-}
-
 fn with_ids(ids: Vec<String>) -> Selection {
     Selection {
         ids,
@@ -39,14 +32,15 @@ fn with_ids(ids: Vec<String>) -> Selection {
 }
 
 impl Executor {
-    /// Lists the selected dead letters, without row values other than their keys.
+    /// Lists the selected dead letters, the oldest first, without row values other than their keys.
     ///
     /// # Errors
     /// Returns an error if the store cannot be read, or an id does not select one dead letter.
     pub async fn dead_letters(
         &mut self,
         selection: &Selection,
-    ) -> Result<Vec<DeadLetterSummary>, Failure> {
+        visit: &mut (dyn FnMut(DeadLetterSummary) -> Result<(), Failure> + Send),
+    ) -> Result<(), Failure> {
         let mut store = self.open(Access::List).await?;
         if store.as_ref().is_some_and(|store| store.has_fragment()) {
             self.notes.push(
@@ -64,7 +58,7 @@ impl Executor {
             is_superseded: (delivered.as_ref()).is_some_and(|delivered| delivered.contains(&entry)),
             ..DeadLetterSummary::from(&entry)
         };
-        let Selected { letters, others } = self.select(&mut store, selection, summarize)?;
+        let (mut letters, others) = self.select(&mut store, selection)?;
         if others > 0
             && self.other_sink_id.is_none()
             && let Some(path) = config.and_then(|config| config.dead_letter.path.as_ref())
@@ -75,7 +69,9 @@ impl Executor {
                 mz_sink_message::shell_word(&path.to_string_lossy())
             ));
         }
-        Ok(letters)
+        letters
+            .iter()
+            .try_for_each(|entry| visit(summarize(entry?)))
     }
 
     /// Returns the dead letter with this id as it is stored. The result is JSON because the row's
@@ -85,9 +81,9 @@ impl Executor {
     /// Returns an error if the store cannot be read, or `id` does not select one dead letter.
     pub async fn dead_letter(&mut self, id: String) -> Result<Value, Failure> {
         let mut store = self.open(Access::Read).await?;
-        let found = self.select(&mut store, &with_ids(vec![id]), |entry| entry.line)?;
-        let line = found.letters.first().map(String::as_str);
-        serde_json::from_str(line.unwrap_or_default())
+        let (mut found, _) = self.select(&mut store, &with_ids(vec![id]))?;
+        let line = found.iter().next().transpose()?.map(|entry| entry.line);
+        serde_json::from_str(&line.unwrap_or_default())
             .map_err(|error| Failure::failed("dead-letter", error.to_string()))
     }
 
@@ -106,9 +102,7 @@ impl Executor {
             Access::Update
         };
         let mut store = self.open(access).await?;
-        let entries = self
-            .select(&mut store, &with_ids(ids), |entry| entry)?
-            .letters;
+        let (entries, _) = self.select(&mut store, &with_ids(ids))?;
         let (text, is_complete) = match store {
             Some(mut store) if !entries.is_empty() => {
                 let deployment = self.deployment().await?;
@@ -130,13 +124,9 @@ impl Executor {
     /// Returns an error if an id is unknown, or the store cannot be written.
     pub async fn discard(&mut self, ids: Vec<String>) -> Result<String, Failure> {
         let mut store = self.open(Access::Update).await?;
-        let ids = self
-            .select(&mut store, &with_ids(ids), |entry| entry.id)?
-            .letters;
+        let (entries, _) = self.select(&mut store, &with_ids(ids))?;
         match store {
-            Some(mut store) if !ids.is_empty() => {
-                dead_letters::remove(&mut *store, &BTreeSet::from_iter(ids))
-            }
+            Some(mut store) if !entries.is_empty() => dead_letters::remove(&mut *store, entries),
             _ => Ok(NO_DEAD_LETTERS.into()),
         }
     }
@@ -163,33 +153,32 @@ impl Executor {
         Ok(())
     }
 
-    /// Applies `take` to each of the sink's dead letters in `selection`.
-    fn select<T>(
+    /// Returns the sink's dead letters in `selection`, and the number of those of other sinks.
+    fn select(
         &self,
         store: &mut Store,
         selection: &Selection,
-        take: impl Fn(Entry) -> T,
-    ) -> Result<Selected<T>, Failure> {
+    ) -> Result<(Selected, usize), Failure> {
         let sink_id = self.other_sink_id.as_ref().or(match &self.subject {
             Subject::Sink(sink) => Some(&sink.config.sink_id),
             Subject::DeadLetterFile(_) => None,
         });
         let mut matcher = selection.matcher();
-        let mut letters = Vec::new();
+        let mut letters = Selected::default();
+        let mut pushed = Ok(());
         let mut others = 0;
         if let Some(store) = store {
             store.for_each(&mut |entry| {
                 if sink_id.is_some_and(|id| *id != entry.sink_id) {
                     others += 1;
-                } else if matcher.selects(&entry) {
-                    letters.push((entry.position, take(entry)));
+                } else if pushed.is_ok() && matcher.selects(&entry) {
+                    pushed = letters.push(&entry);
                 }
             })?;
         }
+        pushed?;
         (matcher.finish()).map_err(|error| Failure::usage("arguments", error.message()))?;
-        letters.sort_unstable_by_key(|(position, _)| *position);
-        let letters = letters.into_iter().map(|(_, letter)| letter).collect();
-        Ok(Selected { letters, others })
+        Ok((letters, others))
     }
 
     async fn open(&mut self, access: Access) -> Result<Store, Failure> {

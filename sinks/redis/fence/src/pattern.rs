@@ -87,13 +87,6 @@ impl Pattern {
         self.fields.is_empty().then_some(&self.prefix)
     }
 
-    /// Whether `template` has a brace where this pattern has its first column, and this pattern has more
-    /// columns than `other`.
-    pub fn has_more_columns(&self, other: &Self, template: &str) -> bool {
-        let rest = template.strip_prefix(&self.prefix);
-        self.fields.len() > other.fields.len() && rest.is_some_and(|rest| rest.starts_with('{'))
-    }
-
     /// The byte that ends a value, unless it is the last.
     fn separator(&self, index: usize) -> Option<u8> {
         if index + 1 >= self.fields.len() {

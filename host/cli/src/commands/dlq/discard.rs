@@ -3,7 +3,7 @@
 use mz_sink_runtime::Failure;
 use mz_sink_runtime::dead_letters::counted;
 
-use super::{Chosen, NONE, SinkArguments};
+use super::{Chosen, Found, NONE, SinkArguments};
 use crate::commands::confirm::require;
 use crate::commands::runtime::block_on;
 use crate::commands::target::Intent;
@@ -34,8 +34,9 @@ pub fn run(mut arguments: Arguments) -> Result<(), Failure> {
     let intent = Intent::action("dlq discard", arguments.yes);
     let mut target = (arguments.sink).target(named.as_ref(), file, &mut chosen.filters, intent)?;
     block_on(async {
-        let (letters, requests) = chosen.select(&mut target, arguments.yes).await?;
-        let count = letters.len();
+        let Found {
+            count, requests, ..
+        } = chosen.select(&mut target, arguments.yes).await?;
         if count == 0 {
             target.admit_update().await?;
             return output::print(NONE);

@@ -19,6 +19,9 @@ use crate::output::{self, one_line};
 /// As much of an id as is shown.
 const SHORT: usize = 12;
 
+/// The number of lines whose columns are aligned together.
+const PAGE_ROWS: usize = 2000;
+
 /// Arguments of `dlq list`.
 #[derive(Args)]
 pub struct ListArguments {
@@ -59,55 +62,70 @@ pub fn list(mut arguments: ListArguments) -> Result<(), Failure> {
     let filters = &mut arguments.filters;
     let intent = Intent::query("dlq list");
     let mut target = arguments.sink.target(named, file, filters, intent)?;
-    let chosen = block_on(target.dead_letters(&filters.selection(&[])))?;
-    print(&chosen, &arguments)
-}
-
-fn print(chosen: &[DeadLetterSummary], arguments: &ListArguments) -> Result<(), Failure> {
-    let mut text = String::new();
+    let selection = filters.selection(&[]);
     if arguments.json {
-        for entry in chosen {
-            text += &format!("{}\n", to_json(entry));
-        }
-        return output::print(&output::json(&text));
+        let print = |letter| {
+            output::print(&output::json(&format!(
+                "{}
+",
+                to_json(&letter)
+            )))
+        };
+        return block_on(target.dead_letters(&selection, print));
     }
-    if chosen.is_empty() {
+    let header = ["id", "time", "view", "change", "key", "category", "why"];
+    let mut rows = vec![header.map(String::from)];
+    let mut categories = BTreeMap::new();
+    block_on(target.dead_letters(&selection, |letter| {
+        if rows.len() == PAGE_ROWS {
+            output::print(
+                &(format::table(rows.drain(..)).trim_fmt()
+                    + "
+"),
+            )?;
+        }
+        *categories.entry(one_line(&letter.category)).or_insert(0) += 1;
+        rows.push(to_row(&letter));
+        Ok(())
+    }))?;
+    if categories.is_empty() {
         return output::print(NONE);
     }
-    let mut table = format::table([["id", "time", "view", "change", "key", "category", "why"]]);
-    for entry in chosen {
-        let note = if entry.is_superseded {
-            " (superseded)"
-        } else {
-            ""
-        };
-        table.add_row([
-            one_line(entry.id.get(..SHORT).unwrap_or(&entry.id)),
-            output::time(entry.time),
-            one_line(&entry.view),
-            match entry.category.as_str() {
-                mz_sink_core::dead_letter::KEY_VIOLATION if entry.op == "delete" => "-".into(),
-                _ => one_line(&entry.op),
-            },
-            entry
-                .row_key
-                .as_ref()
-                .map_or("-".into(), |key| one_line(&json!(key).to_string())),
-            one_line(&entry.category),
-            one_line(&entry.message) + note,
-        ]);
-    }
-    text += &(table.trim_fmt() + "\n");
-    let mut categories = BTreeMap::new();
-    for entry in chosen {
-        *categories.entry(one_line(&entry.category)).or_insert(0) += 1;
-    }
+    let count = categories.values().sum();
     let categories: Vec<_> = categories
         .iter()
         .map(|(category, count)| format!("{count} {category}"))
         .collect();
-    text += &format!("\n{}: {}\n", counted(chosen.len()), categories.join(", "));
-    output::print(&text)
+    let table = format::table(rows).trim_fmt();
+    output::print(&format!(
+        "{table}
+
+{}: {}
+",
+        counted(count),
+        categories.join(", ")
+    ))
+}
+
+fn to_row(letter: &DeadLetterSummary) -> [String; 7] {
+    let note = if letter.is_superseded {
+        " (superseded)"
+    } else {
+        ""
+    };
+    let key = letter.row_key.as_ref();
+    [
+        one_line(letter.id.get(..SHORT).unwrap_or(&letter.id)),
+        output::time(letter.time),
+        one_line(&letter.view),
+        match letter.category.as_str() {
+            mz_sink_core::dead_letter::KEY_VIOLATION if letter.op == "delete" => "-".into(),
+            _ => one_line(&letter.op),
+        },
+        key.map_or("-".into(), |key| one_line(&json!(key).to_string())),
+        one_line(&letter.category),
+        one_line(&letter.message) + note,
+    ]
 }
 
 /// Shows one with its values.
@@ -122,11 +140,16 @@ pub fn show(mut arguments: ShowArguments) -> Result<(), Failure> {
     let mut target = arguments.sink.target(named, file, filters, intent)?;
     target.require_recovery()?;
     block_on(async {
-        for letter in target
-            .dead_letters(&filters.selection(&[arguments.id]))
-            .await?
-        {
-            let value = target.dead_letter(letter.id).await?;
+        let mut ids = Vec::new();
+        let add = |letter: DeadLetterSummary| {
+            ids.push(letter.id);
+            Ok(())
+        };
+        target
+            .dead_letters(&filters.selection(&[arguments.id]), add)
+            .await?;
+        for id in ids {
+            let value = target.dead_letter(id).await?;
             output::print(&output::json(&format!("{value:#}\n")))?;
         }
         Ok(())

@@ -190,6 +190,14 @@ struct Chosen {
     filters: Filters,
 }
 
+/// The dead letters that [`Chosen`] selects.
+struct Found {
+    count: usize,
+    superseded: usize,
+    /// Their ids for each command. No ids stand for all dead letters.
+    requests: Vec<Vec<String>>,
+}
+
 impl Chosen {
     /// Takes the first argument if it names a sink. It is an id if it is hexadecimal and not a file,
     /// or if an option has named the sink already.
@@ -211,24 +219,32 @@ impl Chosen {
         Ok(None)
     }
 
-    /// Returns the selected dead letters, and their ids for each command. After a prompt,
-    /// ids are always explicit, so that a dead letter that arrives meanwhile is not affected.
-    async fn select(
-        &self,
-        target: &mut Target,
-        is_unprompted: bool,
-    ) -> Result<(Vec<DeadLetterSummary>, Vec<Vec<String>>), Failure> {
+    /// Finds the selected dead letters. After a prompt, ids are always explicit, so that a dead letter
+    /// that arrives meanwhile is not affected.
+    async fn select(&self, target: &mut Target, is_unprompted: bool) -> Result<Found, Failure> {
         target.require_recovery()?;
-        let chosen = target.dead_letters(&self.selection()?).await?;
-        if self.all && self.filters.sink_id.is_none() && is_unprompted {
-            return Ok((chosen, vec![Vec::new()]));
-        }
-        let ids: Vec<_> = chosen.iter().map(|letter| letter.id.clone()).collect();
+        let needs_ids = !(self.all && self.filters.sink_id.is_none() && is_unprompted);
         let max_ids = match target {
             Target::Local(_) => usize::MAX,
             Target::Remote(_) => IDS_PER_REQUEST,
         };
-        Ok((chosen, ids.chunks(max_ids).map(Vec::from).collect()))
+        let mut found = Found {
+            count: 0,
+            superseded: 0,
+            requests: vec![Vec::new()],
+        };
+        let add = |letter: DeadLetterSummary| {
+            found.count += 1;
+            found.superseded += usize::from(letter.is_superseded);
+            match found.requests.last_mut() {
+                _ if !needs_ids => {}
+                Some(ids) if ids.len() < max_ids => ids.push(letter.id),
+                _ => found.requests.push(vec![letter.id]),
+            }
+            Ok(())
+        };
+        target.dead_letters(&self.selection()?, add).await?;
+        Ok(found)
     }
 
     fn selection(&self) -> Result<Selection, Failure> {

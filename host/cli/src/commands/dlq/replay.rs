@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use mz_sink_admin::recovery::ReplayReport;
+use mz_sink_admin::recovery::{DeadLetterSummary, ReplayReport};
 use mz_sink_message::short_command;
 use mz_sink_runtime::Failure;
 use mz_sink_runtime::dead_letters::counted;
 
-use super::{Chosen, NONE, SinkArguments};
+use super::{Chosen, Found, NONE, SinkArguments};
 use crate::commands::catch_up;
 use crate::commands::confirm::require;
 use crate::commands::runtime::block_on;
@@ -45,15 +45,17 @@ pub fn run(mut arguments: Arguments) -> Result<(), Failure> {
             chosen.selection()?;
             executor.locate_for_update().await?;
         }
-        let (letters, requests) = chosen.select(&mut target, is_unprompted).await?;
-        let count = letters.len();
+        let Found {
+            count,
+            superseded,
+            requests,
+        } = chosen.select(&mut target, is_unprompted).await?;
         if count == 0 {
             if !dry_run {
                 target.admit_update().await?;
             }
             return output::print(NONE);
         }
-        let superseded = letters.iter().filter(|letter| letter.is_superseded).count();
         if superseded > 0 {
             output::print(&format!(
                 "note: a later change has superseded {}. A keyed sink writes the current row. An \
@@ -94,8 +96,12 @@ async fn replay(
     }
     // Catching up can settle dead letters, and no ids would select all.
     if !ids.is_empty() {
-        let stored = target.dead_letters(&Default::default()).await?;
-        let stored: BTreeSet<_> = stored.into_iter().map(|letter| letter.id).collect();
+        let mut stored = BTreeSet::new();
+        let add = |letter: DeadLetterSummary| {
+            stored.insert(letter.id);
+            Ok(())
+        };
+        target.dead_letters(&Default::default(), add).await?;
         ids.retain(|id| stored.contains(id));
         if ids.is_empty() {
             return Ok(ReplayReport {

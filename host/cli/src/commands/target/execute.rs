@@ -18,10 +18,11 @@ impl Target {
     pub async fn dead_letters(
         &mut self,
         selection: &Selection,
-    ) -> Result<Vec<DeadLetterSummary>, Failure> {
+        mut visit: impl FnMut(DeadLetterSummary) -> Result<(), Failure> + Send,
+    ) -> Result<(), Failure> {
         let selected = match self {
             Self::Local(executor) => {
-                let letters = executor.dead_letters(selection).await;
+                let letters = executor.dead_letters(selection, &mut visit).await;
                 executor.take_notes().iter().for_each(|note| tell(note));
                 letters
             }
@@ -29,9 +30,9 @@ impl Target {
                 let mut letters: Vec<DeadLetterSummary> = sink.get("/dead-letters").await?;
                 let mut matcher = selection.matcher();
                 letters.retain(|letter| matcher.selects(&letter.to_entry()));
-                let checked = matcher.finish();
-                (checked.map(|()| letters))
+                (matcher.finish())
                     .map_err(|error| Failure::usage("arguments", error.message()))
+                    .and_then(|()| letters.into_iter().try_for_each(visit))
             }
         };
         selected.map_err(|failure| match failure.code() {

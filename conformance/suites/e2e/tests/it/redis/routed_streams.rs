@@ -92,7 +92,25 @@ async fn a_view_that_loses_the_routing_column_stops_the_sink() {
         sql(&redis, &table, statement).await;
     }
     sink.fails("run", "no longer has that column").await;
+    sink.succeeds("resnapshot --yes").await;
+    let edited =
+        Sink::stream(&redis, "log", &table, "other:{v}").with("event_format = 'before-after'");
+    edited.fails("run", "no longer has that column").await;
     assert_eq!(streams(&redis).await, ["events:v0 put"]);
+
+    for statement in [
+        "DROP TABLE $t",
+        "CREATE TABLE $t (k int, v text)",
+        "INSERT INTO $t VALUES (0, 'a')",
+    ] {
+        sql(&redis, &table, statement).await;
+    }
+    sink.succeeds("resnapshot --yes").await;
+    drop(sink.start().await);
+    assert_eq!(
+        streams(&redis).await,
+        ["events:a put", "events:v0 put delete"]
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -108,7 +126,10 @@ async fn a_literal_key_that_would_now_route_stops_with_both_ways_on() {
         for command in ["check", "run"] {
             let output = redis.ends(command, &sink.config, 1).await.unwrap();
             contains(&output, "resnapshot");
-            contains(&output, "{{");
+            assert!(
+                output.contains("{{v}}") || output.contains("each brace twice"),
+                "{output}"
+            );
         }
         drop(literal.start().await);
         sink.succeeds("resnapshot --yes").await;

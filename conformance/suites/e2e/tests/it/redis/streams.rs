@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use e2e::{Redis, edited};
 use redis_server::Server;
 
-use super::sink::cli;
+use super::sink::{Sink, cli};
 use super::{contains, filled, sql};
 
 async fn entries(redis: &Redis, stream: &str) -> Vec<BTreeMap<String, String>> {
@@ -276,4 +276,41 @@ async fn a_stream_that_another_primary_has_lost_stops_the_sink_until_a_snapshot(
         redis.ends("run --once", &config, 0).await.unwrap();
         assert_eq!(length().await, "3");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Redis"]
+async fn a_backlog_that_exceeds_the_memory_is_listed_and_replayed_in_parts() {
+    let redis = Redis::start().await.unwrap();
+    let table = filled(&redis, 1).await;
+    let wide = "v".repeat(1000);
+    let fill = format!("INSERT INTO $t SELECT g, '{wide}' FROM generate_series(1, 2500) g");
+    sql(&redis, &table, &fill).await;
+    let strict = Sink::stream(&redis, "log", &table, "events").with("max_row_bytes = 1000");
+    drop(strict.start().await);
+    let listed = strict.succeeds("dlq list").await;
+    assert_eq!(
+        listed.lines().filter(|line| line.contains(" put ")).count(),
+        2500
+    );
+
+    let sink = Sink::stream(&redis, "log", &table, "events");
+    let epoch = async || {
+        let exported = sink.succeeds("checkpoint export").await;
+        let digits = exported
+            .split_once("\"epoch\":")
+            .unwrap()
+            .1
+            .split(',')
+            .next();
+        digits.unwrap().trim().parse::<u64>().unwrap()
+    };
+    let before = epoch().await;
+    let replayed = sink
+        .succeeds("dlq replay --all --yes --set buffer.memory=8MiB")
+        .await;
+    contains(&replayed, "2500 dead letters replayed with 2500 rows");
+    assert!(epoch().await >= before + 3, "each part claims the sink");
+    assert_eq!(cli(&redis, &["XLEN", "events"]).await, "2501");
+    contains(&sink.succeeds("dlq list").await, "no dead letters");
 }

@@ -184,6 +184,10 @@ async fn a_view_is_removed_only_once_it_has_reached_the_start_of_an_added_one() 
             let output = site.command(command, 1).await;
             assert!(output.contains("with both views until"), "{output}");
         }
+        site.configure_views(&[ORDERS, GREEN], "", IGNORE);
+        let output = site.command("resnapshot --view green --yes", 1).await;
+        assert!(output.contains("with both views until"), "{output}");
+        site.configure_views(&[ORDERS], "", IGNORE);
         if sends_all_rows {
             site.command("resnapshot --view orders --yes", 0).await;
         } else {

@@ -1,0 +1,176 @@
+//! Replays the selected dead letters in parts that fit the memory, and removes those that were written.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use mz_sink_core::dead_letter::Entry;
+use mz_sink_core::dead_letter::index::digest;
+use mz_sink_core::types::Envelope;
+use mz_sink_driver::RepairHooks;
+use mz_sink_message::{plural, setting};
+use mz_sink_replay::read::ReplayOptions;
+use mz_sink_replay::{Replayed, Stays};
+
+use super::delivered::Reopened;
+use super::{LetterStore, Selected, counted, rewrite};
+use crate::deployment::Deployment;
+use crate::failure::Failure;
+
+/// The memory that a replay needs for each byte of a stored dead letter.
+const MEMORY_PER_BYTE: usize = 8;
+
+/// The size below which a part would save little memory, and cost another read of its views.
+const MIN_PART_BYTES: usize = 2 << 20;
+
+/// What the parts of a replay have achieved so far.
+#[derive(Default)]
+struct Tally {
+    /// The digests of the ids of the dead letters that were written.
+    done: BTreeSet<u128>,
+    rows: usize,
+    kept: BTreeMap<Stays, usize>,
+}
+
+impl Tally {
+    fn add(&mut self, replayed: &[Replayed]) {
+        self.rows += replayed.iter().map(Replayed::rows_written).sum::<usize>();
+        for (group, entry) in replayed_entries(replayed) {
+            match group.stays(entry) {
+                Some(why) => *self.kept.entry(why).or_default() += 1,
+                None => drop(self.done.insert(digest(&entry.id))),
+            }
+        }
+    }
+
+    fn report(&self, is_dry_run: bool) -> String {
+        let rows = plural::counted(self.rows, "row", "rows");
+        let verb = if is_dry_run {
+            "would be replayed"
+        } else {
+            "replayed"
+        };
+        let mut text = format!("{} {verb} with {rows}\n", counted(self.done.len()));
+        for (why, count) in &self.kept {
+            text += &format!("{} kept: {why}\n", counted(*count));
+        }
+        text
+    }
+}
+
+/// Replays the `selected` entries and removes those that were written. Returns a summary, and whether all
+/// were written.
+///
+/// # Errors
+/// Returns an error if a part fails. The entries that were written until then are removed.
+pub async fn replay_into(
+    store: &mut dyn LetterStore,
+    deployment: &Deployment,
+    mut selected: Selected,
+    is_dry_run: bool,
+) -> Result<(String, bool), Failure> {
+    let declaration = &deployment.inspection.declaration;
+    let settings = &deployment.config.sink;
+    let is_set = |name: &str| !settings[name].is_null();
+    let options = ReplayOptions {
+        keeps_deleted_rows: declaration
+            .keeps_deleted_rows
+            .as_deref()
+            .is_some_and(is_set),
+        stores_state: declaration.stores_state.holds(settings),
+        replays_snapshots: declaration.replays_snapshots.holds(settings),
+        pairs_rows: deployment.pairs_rows(),
+        is_rehearsal: is_dry_run,
+        ..ReplayOptions::default()
+    };
+    let session = deployment.session();
+    let sends_events = options.sends_events(&session) || options.pairs_rows;
+    // A target that counts rows is compared as a whole, or else refuses a second replay of a timestamp.
+    let part_bytes = if session.envelope == Envelope::Diff && !sends_events {
+        usize::MAX
+    } else {
+        (deployment.config.buffer.memory as usize / MEMORY_PER_BYTE).max(MIN_PART_BYTES)
+    };
+    let parts = selected.parts(part_bytes);
+    let mut tally = Tally::default();
+    let outcome = async {
+        for part in &parts {
+            let entries = selected.read(part)?;
+            replay_part(deployment, entries, options, sends_events, &mut tally).await?;
+        }
+        Ok::<_, Failure>(())
+    }
+    .await;
+    let done = tally.done.len();
+    if !is_dry_run && (outcome.is_ok() || done > 0) {
+        store.retain(&|entry| !tally.done.contains(&digest(&entry.id)))?;
+    }
+    let Err(mut failure) = outcome else {
+        return Ok((tally.report(is_dry_run), tally.kept.is_empty()));
+    };
+    if parts.len() > 1 && !sends_events && failure.code() == "sink-permanent" {
+        failure = failure.advise_with(
+            "the replay has several parts. If their rows depend on each other, as with a foreign key, \
+             raise {} so that one part has them all",
+            [setting("buffer.memory")],
+        );
+    }
+    if done == 0 || is_dry_run {
+        return Err(failure);
+    }
+    let left = selected.len() - done;
+    let progress = format!(
+        "{} replayed, and {left} left for the next replay: ",
+        counted(done)
+    );
+    Err(failure.map_message(|message| message.after(&progress)))
+}
+
+/// Writes one part, and adds what it has written to `tally`, also if it fails.
+async fn replay_part(
+    deployment: &Deployment,
+    entries: Vec<Entry>,
+    options: ReplayOptions,
+    sends_events: bool,
+    tally: &mut Tally,
+) -> Result<(), Failure> {
+    // An old event makes the receiver wrong until the current row has followed it, even if this
+    // process dies in between.
+    let reopened = (sends_events && !options.is_rehearsal)
+        .then(|| Reopened::new(&deployment.config, &entries));
+    let mut delivered = Vec::new();
+    let hooks = RepairHooks {
+        delivered: Some(&mut delivered),
+        ..RepairHooks::default()
+    };
+    let outcome = rewrite(deployment, entries.into(), options, hooks).await;
+    if let Some(reopened) = reopened {
+        let has_written = outcome.is_ok() || !delivered.is_empty();
+        let untouched = outcome.as_deref().map(untouched_keys).unwrap_or_default();
+        reopened.restore(|key| !has_written || untouched.contains(key));
+    }
+    tally.add(outcome.as_ref().unwrap_or(&delivered));
+    outcome.map(drop)
+}
+
+/// Returns the keys whose only event a finished replay has not delivered. A rejection does not show which
+/// of several events of a key it has hit.
+fn untouched_keys(replayed: &[Replayed]) -> BTreeSet<&str> {
+    let mut seen = BTreeSet::new();
+    let mut untouched = BTreeSet::new();
+    for (group, entry) in replayed_entries(replayed) {
+        let is_undelivered = group
+            .stays(entry)
+            .is_some_and(|why| why != Stays::NoFollowUp);
+        if seen.insert(&entry.key) && is_undelivered {
+            untouched.insert(entry.key.as_str());
+        } else {
+            untouched.remove(entry.key.as_str());
+        }
+    }
+    untouched
+}
+
+/// Iterates over all replayed dead letters, each paired with the replay result of its view.
+fn replayed_entries(replayed: &[Replayed]) -> impl Iterator<Item = (&Replayed, &Entry)> {
+    let all = replayed.iter();
+    all.flat_map(|replayed| replayed.entries.iter().map(move |entry| (replayed, entry)))
+}

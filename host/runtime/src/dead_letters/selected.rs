@@ -1,0 +1,158 @@
+//! Holds the dead letters that a command has selected, in a temporary file once there are many.
+
+use std::collections::HashMap;
+use std::io::{self, Read, Seek, SeekFrom, Write};
+
+use mz_sink_core::dead_letter::index::digest;
+use mz_sink_core::dead_letter::{Entry, entry};
+use mz_sink_message::Message;
+use tempfile::SpooledTempFile;
+
+use crate::failure::Failure;
+
+/// The bytes of dead letters that stay in memory, so that most commands need no temporary file.
+const MEMORY_BYTES: usize = 8 << 20;
+
+/// Where one dead letter is among the lines of a [`Selected`].
+#[derive(Clone, Copy, Debug)]
+pub struct Place {
+    /// See [`Entry::position`].
+    position: u64,
+    /// A digest of [`Entry::key`].
+    key: u64,
+    offset: u64,
+    length: usize,
+}
+
+/// The selected dead letters of a store. Each takes 32 bytes of memory.
+#[derive(Debug)]
+pub struct Selected {
+    lines: SpooledTempFile,
+    places: Vec<Place>,
+}
+
+impl Default for Selected {
+    fn default() -> Self {
+        Self {
+            lines: SpooledTempFile::new(MEMORY_BYTES),
+            places: Vec::new(),
+        }
+    }
+}
+
+impl Selected {
+    /// Adds a dead letter.
+    ///
+    /// # Errors
+    /// Returns an error if the temporary file cannot be written.
+    pub fn push(&mut self, letter: &Entry) -> Result<(), Failure> {
+        let offset = self.lines.seek(SeekFrom::End(0)).map_err(failure)?;
+        (self.lines.write_all(letter.line.as_bytes())).map_err(failure)?;
+        self.places.push(Place {
+            position: letter.position,
+            key: digest(&letter.key) as u64,
+            offset,
+            length: letter.line.len(),
+        });
+        Ok(())
+    }
+
+    /// Returns the number of dead letters.
+    pub fn len(&self) -> usize {
+        self.places.len()
+    }
+
+    /// Returns whether there is no dead letter.
+    pub fn is_empty(&self) -> bool {
+        self.places.is_empty()
+    }
+
+    /// Reads the dead letters one at a time, the oldest first.
+    pub fn iter(&mut self) -> impl Iterator<Item = Result<Entry, Failure>> {
+        self.places.sort_unstable_by_key(|place| place.position);
+        let lines = &mut self.lines;
+        self.places.iter().map(|place| read(lines, place))
+    }
+
+    /// Divides the dead letters into parts of about `max_bytes`, the oldest first. All dead letters of a key
+    /// are in the part of its oldest one.
+    pub(super) fn parts(&mut self, max_bytes: usize) -> Vec<Vec<Place>> {
+        self.places.sort_unstable_by_key(|place| place.position);
+        let mut bytes_of_key = HashMap::<u64, usize>::new();
+        for place in &self.places {
+            *bytes_of_key.entry(place.key).or_default() += place.length;
+        }
+        let mut part_of_key = HashMap::new();
+        let mut parts: Vec<Vec<Place>> = Vec::new();
+        let mut bytes = 0;
+        for place in &self.places {
+            if let Some(more) = bytes_of_key.remove(&place.key) {
+                if parts.is_empty() || bytes + more > max_bytes {
+                    parts.push(Vec::new());
+                    bytes = 0;
+                }
+                bytes += more;
+                part_of_key.insert(place.key, parts.len() - 1);
+            }
+            parts[part_of_key[&place.key]].push(*place);
+        }
+        parts
+    }
+
+    /// Reads one of the [parts](Self::parts).
+    pub(super) fn read(&mut self, part: &[Place]) -> Result<Vec<Entry>, Failure> {
+        part.iter()
+            .map(|place| read(&mut self.lines, place))
+            .collect()
+    }
+}
+
+fn read(lines: &mut SpooledTempFile, place: &Place) -> Result<Entry, Failure> {
+    lines.seek(SeekFrom::Start(place.offset)).map_err(failure)?;
+    let mut line = vec![0; place.length];
+    lines.read_exact(&mut line).map_err(failure)?;
+    entry(&String::from_utf8_lossy(&line), place.position as usize)
+        .map_err(|error| Failure::failed("dead-letter", error.message()))
+}
+
+fn failure(error: io::Error) -> Failure {
+    let message = Message::new(format!(
+        "cannot keep the dead letters in a temporary file: {error}"
+    ));
+    Failure::failed(
+        "dead-letter",
+        message.advise("set TMPDIR to a writable folder with room"),
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn letter(position: usize, key: char) -> Entry {
+        let line = json!({
+            "format": 2, "id": position.to_string(), "sink_id": "s", "view": "v", "key": key,
+            "category": "c", "message": "m", "change": { "ts": 1, "ord": 0, "op": "put", "n": 1 },
+        });
+        entry(&line.to_string(), position).unwrap()
+    }
+
+    #[test]
+    fn a_part_has_all_dead_letters_of_its_keys_the_oldest_first() {
+        let mut selected = Selected::default();
+        for (position, key) in "abcadeeee".char_indices().rev() {
+            selected.push(&letter(position, key)).unwrap();
+        }
+        let ids =
+            |letters: Vec<Entry>| String::from_iter(letters.into_iter().map(|letter| letter.id));
+        assert_eq!(
+            ids(selected.iter().map(Result::unwrap).collect()),
+            "012345678"
+        );
+        let parts = selected.parts(3 * letter(0, 'a').line.len());
+        let parts = parts.iter().map(|part| ids(selected.read(part).unwrap()));
+        assert_eq!(Vec::from_iter(parts), ["013", "24", "5678"]);
+    }
+}
