@@ -71,6 +71,9 @@ pub enum Target {
 }
 
 const QUEUE: &str = "bench.fifo";
+/// The memory of a search sink follows its requests in flight, so these are small like the buffer.
+const SMALL_REQUESTS: &str = "sink.max_request_bytes = 524288";
+
 const CHECKPOINT: &str = "checkpoint.store = 'file:checkpoint'";
 
 impl Target {
@@ -122,10 +125,12 @@ impl Target {
             }
             Self::Redis(_) => format!("capabilities.redis.main.url = '{url}'"),
             Self::Turbopuffer(_) => format!(
-                "{grant}\nsink.base_url = '{url}'\nsink.namespace = 'bench'\n\
+                "{grant}\nsink.base_url = '{url}'\nsink.namespace = 'bench'\n{SMALL_REQUESTS}\n\
                  secrets.turbopuffer_api_key = {{ env = 'API_KEY', hosts = ['{url}'] }}"
             ),
-            Self::OpenSearch(_) => format!("{grant}\nsink.url = '{url}'\nsink.index = 'bench'"),
+            Self::OpenSearch(_) => {
+                format!("{grant}\nsink.url = '{url}'\nsink.index = 'bench'\n{SMALL_REQUESTS}")
+            }
             Self::Webhook(_) => format!("{grant}\n{CHECKPOINT}\nsink.url = '{url}/events'"),
             Self::Queue(service, _) => service.config(&url, QUEUE, "API_KEY") + CHECKPOINT,
         }
