@@ -66,7 +66,14 @@ pub(crate) fn sqs(target: &Target) -> Result<Preset, TargetError> {
 /// The region in the name of a public, FIPS, VPC or legacy endpoint.
 fn aws_region(url: &Url) -> Option<String> {
     let host = url.host_str()?;
-    let domains = [".amazonaws.com", ".amazonaws.com.cn", ".api.aws"];
+    let domains = [
+        ".amazonaws.com",
+        ".amazonaws.com.cn",
+        ".amazonaws.eu",
+        ".api.aws",
+        ".api.amazonwebservices.com.cn",
+        ".api.amazonwebservices.eu",
+    ];
     let name = domains
         .iter()
         .find_map(|domain| host.strip_suffix(domain))?;
@@ -245,6 +252,17 @@ mod tests {
             ("sqs-fips.us-east-2.amazonaws.com", "", "us-east-2"),
             ("sqs.cn-north-1.amazonaws.com.cn", "", "cn-north-1"),
             ("sqs.eu-west-2.api.aws", "", "eu-west-2"),
+            ("sqs.eusc-de-east-1.amazonaws.eu", "", "eusc-de-east-1"),
+            (
+                "sqs.eusc-de-east-1.api.amazonwebservices.eu",
+                "",
+                "eusc-de-east-1",
+            ),
+            (
+                "sqs.cn-north-1.api.amazonwebservices.com.cn",
+                "",
+                "cn-north-1",
+            ),
             ("vpce-1.sqs.eu-west-3.vpce.amazonaws.com", "", "eu-west-3"),
             ("us-west-2.queue.amazonaws.com", "", "us-west-2"),
             ("queue.amazonaws.com", "AWS_REGION=x", "us-east-1"),

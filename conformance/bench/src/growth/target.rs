@@ -71,10 +71,10 @@ pub enum Target {
 }
 
 const QUEUE: &str = "bench.fifo";
+const CHECKPOINT: &str = "checkpoint.store = 'file:checkpoint'";
+
 /// The memory of a search sink follows its requests in flight, so these are small like the buffer.
 const SMALL_REQUESTS: &str = "sink.max_request_bytes = 524288";
-
-const CHECKPOINT: &str = "checkpoint.store = 'file:checkpoint'";
 
 impl Target {
     pub async fn start(sink: Sink) -> Result<Self> {

@@ -15,7 +15,7 @@ const MEMORY_BYTES: usize = 8 << 20;
 
 /// Where one dead letter is among the lines of a [`Selected`].
 #[derive(Clone, Copy, Debug)]
-pub struct Place {
+pub struct Location {
     /// See [`Entry::position`].
     position: u64,
     /// A digest of [`Entry::key`].
@@ -28,14 +28,14 @@ pub struct Place {
 #[derive(Debug)]
 pub struct Selected {
     lines: SpooledTempFile,
-    places: Vec<Place>,
+    locations: Vec<Location>,
 }
 
 impl Default for Selected {
     fn default() -> Self {
         Self {
             lines: SpooledTempFile::new(MEMORY_BYTES),
-            places: Vec::new(),
+            locations: Vec::new(),
         }
     }
 }
@@ -48,7 +48,7 @@ impl Selected {
     pub fn push(&mut self, letter: &Entry) -> Result<(), Failure> {
         let offset = self.lines.seek(SeekFrom::End(0)).map_err(failure)?;
         (self.lines.write_all(letter.line.as_bytes())).map_err(failure)?;
-        self.places.push(Place {
+        self.locations.push(Location {
             position: letter.position,
             key: digest(&letter.key) as u64,
             offset,
@@ -59,59 +59,63 @@ impl Selected {
 
     /// Returns the number of dead letters.
     pub fn len(&self) -> usize {
-        self.places.len()
+        self.locations.len()
     }
 
     /// Returns whether there is no dead letter.
     pub fn is_empty(&self) -> bool {
-        self.places.is_empty()
+        self.locations.is_empty()
     }
 
     /// Reads the dead letters one at a time, the oldest first.
     pub fn iter(&mut self) -> impl Iterator<Item = Result<Entry, Failure>> {
-        self.places.sort_unstable_by_key(|place| place.position);
+        self.locations
+            .sort_unstable_by_key(|location| location.position);
         let lines = &mut self.lines;
-        self.places.iter().map(|place| read(lines, place))
+        self.locations.iter().map(|location| read(lines, location))
     }
 
     /// Divides the dead letters into parts of about `max_bytes`, the oldest first. All dead letters of a key
     /// are in the part of its oldest one.
-    pub(super) fn parts(&mut self, max_bytes: usize) -> Vec<Vec<Place>> {
-        self.places.sort_unstable_by_key(|place| place.position);
+    pub(super) fn parts(&mut self, max_bytes: usize) -> Vec<Vec<Location>> {
+        self.locations
+            .sort_unstable_by_key(|location| location.position);
         let mut bytes_of_key = HashMap::<u64, usize>::new();
-        for place in &self.places {
-            *bytes_of_key.entry(place.key).or_default() += place.length;
+        for location in &self.locations {
+            *bytes_of_key.entry(location.key).or_default() += location.length;
         }
         let mut part_of_key = HashMap::new();
-        let mut parts: Vec<Vec<Place>> = Vec::new();
+        let mut parts: Vec<Vec<Location>> = Vec::new();
         let mut bytes = 0;
-        for place in &self.places {
-            if let Some(more) = bytes_of_key.remove(&place.key) {
+        for location in &self.locations {
+            if let Some(more) = bytes_of_key.remove(&location.key) {
                 if parts.is_empty() || bytes + more > max_bytes {
                     parts.push(Vec::new());
                     bytes = 0;
                 }
                 bytes += more;
-                part_of_key.insert(place.key, parts.len() - 1);
+                part_of_key.insert(location.key, parts.len() - 1);
             }
-            parts[part_of_key[&place.key]].push(*place);
+            parts[part_of_key[&location.key]].push(*location);
         }
         parts
     }
 
     /// Reads one of the [parts](Self::parts).
-    pub(super) fn read(&mut self, part: &[Place]) -> Result<Vec<Entry>, Failure> {
+    pub(super) fn read(&mut self, part: &[Location]) -> Result<Vec<Entry>, Failure> {
         part.iter()
-            .map(|place| read(&mut self.lines, place))
+            .map(|location| read(&mut self.lines, location))
             .collect()
     }
 }
 
-fn read(lines: &mut SpooledTempFile, place: &Place) -> Result<Entry, Failure> {
-    lines.seek(SeekFrom::Start(place.offset)).map_err(failure)?;
-    let mut line = vec![0; place.length];
+fn read(lines: &mut SpooledTempFile, location: &Location) -> Result<Entry, Failure> {
+    lines
+        .seek(SeekFrom::Start(location.offset))
+        .map_err(failure)?;
+    let mut line = vec![0; location.length];
     lines.read_exact(&mut line).map_err(failure)?;
-    entry(&String::from_utf8_lossy(&line), place.position as usize)
+    entry(&String::from_utf8_lossy(&line), location.position as usize)
         .map_err(|error| Failure::failed("dead-letter", error.message()))
 }
 

@@ -212,5 +212,7 @@ function live<T extends { filters?: Filter }>(query: T): T {
 function empty(query: { aggregate_by?: object; group_by?: unknown[] }): Result {
   if (query.group_by?.length) return { aggregation_groups: [] };
   if (!query.aggregate_by) return { rows: [] };
-  return { aggregations: Object.fromEntries(Object.keys(query.aggregate_by).map((label) => [label, 0])) };
+  // The service omits the other aggregates if there are no values.
+  const totals = Object.entries(query.aggregate_by).filter(([, [name]]) => name === "Count" || name === "Sum");
+  return { aggregations: Object.fromEntries(totals.map(([label]) => [label, 0])) };
 }

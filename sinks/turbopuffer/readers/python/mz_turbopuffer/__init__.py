@@ -299,5 +299,9 @@ def _empty(query: Mapping[str, Any]) -> Result:
     if query.get("group_by"):
         return Result(aggregation_groups=[])
     if query.get("aggregate_by"):
-        return Result(aggregations=dict.fromkeys(query["aggregate_by"], 0))
+        # The service omits the other aggregates if there are no values.
+        totals = [
+            label for label, (name, *_) in query["aggregate_by"].items() if name in ("Count", "Sum")
+        ]
+        return Result(aggregations=dict.fromkeys(totals, 0))
     return Result(rows=[])

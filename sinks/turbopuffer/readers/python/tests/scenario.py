@@ -61,6 +61,8 @@ count = {"aggregate_by": {"n": ("Count",)}}
 for tenant, expected in [("acme", 2), ("nobody", 0)]:
     assert cached.query(tenant, **count).aggregations == {"n": expected}
     assert cached.multi_query(tenant, queries=[count])[0].aggregations == {"n": expected}
+mixed = {"n": ("Sum", "source_id"), "last": ("Max", "source_id")}
+assert cached.query("nobody", aggregate_by=mixed).aggregations == {"n": 0}
 fails("wrong-layout", cached)
 fails("not-ready", Reader(service, **sink, view="other"), "acme")
 fails("not-ready", Reader(service, control_namespace="missing", sink_id="sink-1"))

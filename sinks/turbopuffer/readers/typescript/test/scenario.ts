@@ -42,6 +42,8 @@ for (const [tenant, n] of [["acme", 2], ["nobody", 0]]) {
   assert.deepEqual((await cached.query({ tenant, ...count })).aggregations, { n });
   assert.deepEqual((await cached.multiQuery({ tenant, queries: [count] }))[0].aggregations, { n });
 }
+const mixed = { aggregate_by: { n: ["Sum", "source_id"], last: ["Max", "source_id"] } } as unknown as Query;
+assert.deepEqual((await cached.query({ tenant: "nobody", ...mixed })).aggregations, { n: 0 });
 await fails("wrong-layout", cached);
 await fails("not-ready", new Reader(service, { ...sink, view: "other" }), "acme");
 await fails("not-ready", new Reader(service, { ...sink, controlNamespace: "missing" }));

@@ -1,4 +1,4 @@
-//! Follows the guides of the Redis and OpenSearch sinks, and compares the output that they show.
+//! Follows the guides of the built-in sinks, and compares the output that they show.
 
 use std::ffi::OsStr;
 
@@ -21,13 +21,21 @@ async fn apply(world: &World, sql: &str, config: &str) {
 
 async fn command(world: &World, line: &str, config: &str) {
     std::fs::write(world.file("mz-wasm-sink.toml"), config).unwrap();
+    succeed(world, line).await;
+}
+
+async fn succeed(world: &World, line: &str) {
     let words = Vec::from_iter(line.split(' ').map(OsStr::new));
     let folder = world.file("");
     let host = Host::start_from(
         &folder,
         &words,
         &folder,
-        &[("MATERIALIZE_URL", world.url())],
+        &[
+            ("MATERIALIZE_URL", world.url()),
+            ("AWS_ACCESS_KEY_ID", "id"),
+            ("AWS_SECRET_ACCESS_KEY", "secret"),
+        ],
     );
     let ended = host.unwrap().end(PATIENCE).await.unwrap();
     assert_eq!(ended.code, Some(0), "{line}: {}", ended.output);
@@ -100,4 +108,62 @@ async fn the_opensearch_guide_shows_what_each_tenant_finds() {
         }
     }
     assert_eq!(searches, 3);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_webhook_guide_shows_the_only_request() {
+    let world = World::simulated(Default::default()).await.unwrap();
+    let receiver = event_receiver::Server::start().await.unwrap();
+    let mut config = String::new();
+    let mut shown = Vec::new();
+    for (language, block) in blocks(&read("sinks/webhook/GUIDE.md")) {
+        match language {
+            "sql" => apply(&world, block, &config).await,
+            "toml" => {
+                config = block.replace("https://chat.example.com", &receiver.url());
+                apply(&world, "", &config).await;
+            }
+            _ => shown.push(block.trim().to_owned()),
+        }
+    }
+    let received = receiver.received();
+    let bodies = received
+        .iter()
+        .map(|request| String::from_utf8_lossy(&request.body));
+    assert_eq!(Vec::from_iter(bodies), shown);
+    assert_eq!(shown.len(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_sqs_guide_shows_each_message() {
+    let world = World::simulated(Default::default()).await.unwrap();
+    let server = queue_sim::Server::start(queue_sim::Service::Sqs)
+        .await
+        .unwrap();
+    server.create("orders.fifo");
+    let url = server.url() + &queue_sim::Service::Sqs.path("orders.fifo");
+    let mut run = String::new();
+    let mut shown = 0;
+    for (language, block) in blocks(&read("sinks/sqs/GUIDE.md")) {
+        match language {
+            "sql" => apply(&world, block, "").await,
+            "sh" => {
+                let (line, _) = block.rsplit_once(' ').unwrap();
+                run = format!("{} {url} --once", line.trim_start_matches("mz-wasm-sink "));
+            }
+            _ => {
+                succeed(&world, &run).await;
+                let messages = server.messages("orders.fifo");
+                shown += 1;
+                assert_eq!(messages.len(), shown);
+                let mut event: Value = serde_json::from_slice(&messages[shown - 1].body).unwrap();
+                // Between two runs, a table without retained history has a resync.
+                for name in ["timestamp", "count", "idempotency_key", "resync"] {
+                    event.as_object_mut().unwrap().remove(name);
+                }
+                assert_eq!(event, serde_json::from_str::<Value>(block).unwrap());
+            }
+        }
+    }
+    assert_eq!(shown, 3);
 }
