@@ -93,7 +93,10 @@ impl Arguments {
     async fn run(&self, contender: Contender, rows: u64) -> anyhow::Result<Run> {
         let binaries = &self.built.binaries;
         let mut materialize = Command::new(binaries.join("materialize-sim"));
-        materialize.args(["--bench", &rows.to_string(), "--bench-tenants", "100"]);
+        materialize.args(["--bench", &rows.to_string()]);
+        if matches!(contender, Contender::Routed) {
+            materialize.args(["--bench-tenants", "100"]);
+        }
         let materialize = Process::server(&mut materialize)?;
         let (server, url) = Process::server(&mut Command::new(binaries.join("opensearch-sim")))?;
         let folder = tempfile::tempdir()?;

@@ -57,7 +57,7 @@ pub const ALL: &[Scenario] = &[
     Scenario {
         name: "repair-large",
         sinks: Sink::STORES,
-        size: |_, rows| rows / 10,
+        size: |sink, rows| rows / if sink == Sink::OpenSearch { 100 } else { 10 },
         unit: "rows of 10 KB",
         run: |site, rows| Box::pin(repair(site, rows, 10_000)),
     },

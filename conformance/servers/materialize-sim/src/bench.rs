@@ -300,14 +300,18 @@ pub(crate) struct BenchFeed {
 
 impl BenchFeed {
     /// # Errors
-    /// 0A000 for a key other than `id`, or `id, a` with tenants.
+    /// 0A000 for a key other than `id`, or `id` and `a` in either order with tenants.
     pub(crate) fn new(bench: Arc<Bench>, request: Request) -> Result<Self, SqlError> {
-        let expected: &[usize] = if bench.tenants > 0 { &[0, 1] } else { &[0] };
+        let expected: &[&[usize]] = if bench.tenants > 0 {
+            &[&[0, 1], &[1, 0]]
+        } else {
+            &[&[0]]
+        };
         if request
             .shape
             .key
             .as_ref()
-            .is_some_and(|key| key != expected)
+            .is_some_and(|key| !expected.contains(&key.as_slice()))
         {
             return Err(SqlError::unsupported(
                 "another key than (id) for a generated table",
@@ -358,7 +362,15 @@ impl BenchFeed {
         };
         out.row(|bytes| {
             let at = shape.start_row(bytes, time, state);
+            let start = bytes.len();
             self.bench.write_row(bytes, id, version);
+            // The key's columns come first, in the order of the key.
+            if shape.key.as_deref() == Some(&[1, 0]) {
+                let mut lengths = values(&bytes[start..]).map(|value| 4 + value.len());
+                let [first, second] = std::array::from_fn(|_| lengths.next().unwrap_or(0));
+                drop(lengths);
+                bytes[start..start + first + second].rotate_left(first);
+            }
             datarow::finish(bytes, at);
         });
     }
