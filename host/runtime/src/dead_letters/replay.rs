@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use mz_sink_core::dead_letter::Entry;
 use mz_sink_core::dead_letter::index::digest;
-use mz_sink_core::types::Envelope;
+use mz_sink_core::types::{Envelope, Guarantee};
 use mz_sink_driver::RepairHooks;
-use mz_sink_message::{plural, setting};
+use mz_sink_message::plural;
 use mz_sink_replay::read::ReplayOptions;
 use mz_sink_replay::{Replayed, Stays};
 
@@ -103,15 +103,26 @@ pub async fn replay_into(
     if !is_dry_run && (outcome.is_ok() || done > 0) {
         store.retain(&|entry| !tally.done.contains(&digest(&entry.id)))?;
     }
+    // Only a transactional target has constraints between rows.
+    let is_split = parts.len() > 1 && session.guarantee == Guarantee::Transactional;
+    let mebibytes = (selected.bytes() * MEMORY_PER_BYTE).div_ceil(1 << 20);
+    let hint = format!(
+        "the replay had {} parts. If their rows depend on each other, as with a foreign key, set \
+         buffer.memory to {mebibytes}MiB for a single part",
+        parts.len()
+    );
     let Err(mut failure) = outcome else {
-        return Ok((tally.report(is_dry_run), tally.kept.is_empty()));
+        let mut report = tally.report(is_dry_run);
+        if is_split && tally.kept.contains_key(&Stays::Refused) {
+            report += &format!(
+                "{hint}
+"
+            );
+        }
+        return Ok((report, tally.kept.is_empty()));
     };
-    if parts.len() > 1 && !sends_events && failure.code() == "sink-permanent" {
-        failure = failure.advise_with(
-            "the replay has several parts. If their rows depend on each other, as with a foreign key, \
-             raise {} so that one part has them all",
-            [setting("buffer.memory")],
-        );
+    if is_split && failure.code() == "sink-permanent" {
+        failure = failure.map_message(|message| message.after(format!("{hint}. The failure: ")));
     }
     if done == 0 || is_dry_run {
         return Err(failure);

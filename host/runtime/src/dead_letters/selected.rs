@@ -67,6 +67,11 @@ impl Selected {
         self.locations.is_empty()
     }
 
+    /// Returns the size of the dead letters as they are stored.
+    pub(super) fn bytes(&self) -> usize {
+        self.locations.iter().map(|location| location.length).sum()
+    }
+
     /// Reads the dead letters one at a time, the oldest first.
     pub fn iter(&mut self) -> impl Iterator<Item = Result<Entry, Failure>> {
         self.locations
