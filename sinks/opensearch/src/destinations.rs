@@ -18,7 +18,7 @@ use crate::value_aliases::{self, MAX_FILTERED_ALIASES};
 /// Keeps the path of a refresh below the servers' limit of 4 KiB.
 const INDICES_PER_REFRESH: usize = 5;
 
-/// What a batch has done to the indices, for the control document.
+/// A batch's changes to the indices, which the control document records.
 #[derive(Default)]
 pub(crate) struct Effects {
     touched: BTreeMap<Rc<str>, Touched>,
@@ -50,7 +50,7 @@ pub(crate) enum Located {
     Impossible(Failure),
 }
 
-/// What a batch knows of the values of one view.
+/// The routing values of one view that a batch has seen.
 #[derive(Default)]
 struct Values {
     /// The partitions that the batch has rows for, by their aliases.
@@ -66,7 +66,7 @@ struct Values {
 pub(crate) struct Destinations<'a, H> {
     sink: &'a OpenSearch<H>,
     places: &'a [Option<Place>],
-    /// One for each view.
+    /// The routing values, by view index.
     values: Vec<Values>,
     effects: &'a mut Effects,
 }
@@ -248,9 +248,12 @@ impl<'a, H: Http + Clock + Log> Destinations<'a, H> {
     pub(crate) fn finish(self) -> Result<(), Error> {
         let sink = self.sink;
         for (values, place) in self.values.into_iter().zip(self.places) {
-            let Some(place) = place.as_ref().filter(|_| !values.new_aliases.is_empty()) else {
+            let Some(place) = place.as_ref() else {
                 continue;
             };
+            if values.new_aliases.is_empty() {
+                continue;
+            }
             let add = || sink.add_twins(&place.name, &values.new_aliases);
             sink.persistently(add).map_err(Trouble::of_idempotent)?;
             self.effects.has_new_aliases = true;
@@ -282,7 +285,7 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
             mut state,
         } in effects.created
         {
-            // Its rows may all have been rejected.
+            // The server may reject every row of this index.
             state.may_be_empty_since_ms = Some(now_ms);
             self.document.states.insert(index.clone(), state);
             let parent = self

@@ -113,7 +113,10 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
     /// does not list can then never be committed.
     pub(crate) fn delete_unused_partitions(&self) -> Result<(), Error> {
         for (table, index) in self.tables.iter().zip(self.control.incarnations().active) {
-            let Some(index) = index.filter(|_| table.has_partitions()) else {
+            if !table.has_partitions() {
+                continue;
+            }
+            let Some(index) = index else {
                 continue;
             };
             let live = self.with_partitions(&index);

@@ -98,7 +98,7 @@ pub(crate) struct Sending<'a, H: Http> {
     /// One for each view; `None` when the batch must not have rows for it.
     places: &'a [Option<Place>],
     config: &'a Config,
-    /// One for each view.
+    /// The rejected rows, by view index.
     rejections: Vec<Rejections>,
     /// The size limit of a request with several rows. It is lowered when the server responds with
     /// 413.
@@ -338,9 +338,8 @@ impl<'a, H: Http + Clock + Log> Sending<'a, H> {
         let table = self.tables.get(view);
         let table = table.filter(|table| table.columns.len() == chunk.columns().len());
         let table = table.ok_or_else(|| mismatch(&view.to_string()))?;
-        if let Some(place) = self.places[view]
-            .as_ref()
-            .filter(|_| !table.has_partitions())
+        if let Some(place) = self.places[view].as_ref()
+            && !table.has_partitions()
         {
             self.destinations.touch(view, &place.name, place.is_new)?;
         }

@@ -16,7 +16,7 @@ pub(crate) struct Positions(BTreeMap<String, Vec<Run>>);
 
 /// Consecutive entries of a stream.
 enum Run {
-    /// One entry for each of the rows at these positions.
+    /// A run of stream entries, one for each row in this range of batch positions.
     Rows(Range<u64>),
     /// An entry that does not settle its row.
     Partial,

@@ -73,7 +73,7 @@ fn default_max_row_bytes() -> usize {
 pub struct StreamsSink<H> {
     store: Store<H>,
     context: Context<Settings>,
-    /// One for each view.
+    /// The destinations, by view index.
     streams: Vec<Streams>,
     acknowledged: Acknowledged,
 }
@@ -365,11 +365,13 @@ fn append(
             };
             let Destinations { current, former } =
                 streams[row.view].of_change(&change, row.row.get());
-            // One stream's entry does not prove that a row has reached both.
+            // A row that goes to two streams is not acknowledged, because either append can fail alone.
             let position = former.is_none().then_some(row.position);
             // The former stream got the event when it was first rejected.
             let is_rejected_again = current.is_err() && reader.info.is_repair();
-            if let Some(former) = former.filter(|_| !is_rejected_again) {
+            if let Some(former) = former
+                && !is_rejected_again
+            {
                 push(former, arguments.clone(), None)?;
             }
             match current {

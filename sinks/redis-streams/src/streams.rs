@@ -44,8 +44,11 @@ impl Streams {
             ))
             .advise(format!("set {setting} to another key")));
         }
-        let template = RowTemplate::new(&setting, &parsed, view)?;
-        let template = template.filter(|_| !parsed.columns.is_empty());
+        let template = if parsed.columns.is_empty() {
+            None
+        } else {
+            RowTemplate::new(&setting, &parsed, view)?
+        };
         let pattern = match &template {
             Some(template) => {
                 let shape = |column: usize| Shape::of(&view.columns[column].ty);

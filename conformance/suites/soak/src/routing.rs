@@ -353,7 +353,7 @@ impl Target {
         Ok(())
     }
 
-    /// What a reader of each tenant's destination sees.
+    /// Reads the rows in each tenant's destination.
     async fn rows(&self) -> Result<Rows> {
         let mut rows = Rows::new();
         match self {

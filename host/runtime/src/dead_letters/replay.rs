@@ -21,7 +21,7 @@ const MEMORY_PER_BYTE: usize = 8;
 /// The size below which a part would save little memory, and cost another read of its views.
 const MIN_PART_BYTES: usize = 2 << 20;
 
-/// What the parts of a replay have achieved so far.
+/// The combined results of the parts of a replay.
 #[derive(Default)]
 struct Tally {
     /// The digests of the ids of the dead letters that were written.

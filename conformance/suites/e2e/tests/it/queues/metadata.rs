@@ -27,7 +27,7 @@ async fn a_key_keeps_its_order_while_its_group_changes() {
             site.command("run --once --config one.toml").await.code,
             Some(0)
         );
-        // One batch has all of these, and the first group has many messages ahead of the key's.
+        // The following changes share a batch, in which the key's first group has many earlier messages.
         site.sql("INSERT INTO a SELECT g::text, 'x:0' FROM generate_series(100, 130) g")
             .await;
         let values = ["x:0", "x:1", "x:2", "x:1", "x:0"];
