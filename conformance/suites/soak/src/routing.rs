@@ -194,6 +194,8 @@ impl Site {
         let event = self.random.below(8);
         match event {
             0 | 1 => {
+                // The worker that claims last wins, so the successor must not overtake the start.
+                worker.until_logged("claimed the sink").await;
                 worker.pause(true)?;
                 successor
                     .insert(self.spawn("run")?)
