@@ -81,7 +81,7 @@ pub struct RepairHooks<'a, C> {
     pub prefetch_sources: Vec<C>,
     /// The share of the memory budget for reading whole views, if workers use the same budget.
     pub budget: Option<BudgetShare>,
-    /// Takes the rows of a large repair, which otherwise stay in memory.
+    /// Takes the rows of many packed keys, which otherwise stay in memory.
     pub spill: Option<Arc<dyn SpillStore>>,
     /// Receives the results for the rows that were delivered before a failure.
     pub delivered: Option<&'a mut Vec<Replayed>>,

@@ -4,28 +4,29 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use mz_sink_core::dead_letter::Entry;
+use mz_sink_core::types::Timestamp;
 
 use crate::kept::{WRONG, wrong_entry};
 
 /// The dead letters of a replay, or the wrong keys of a repair.
 #[derive(Clone, Debug, Default)]
 pub struct Entries {
-    /// The stored dead letters.
+    /// The dead letters with all their values.
     pub letters: Vec<Entry>,
-    /// The keys for which the target differs.
-    pub wrong: WrongKeys,
+    /// The entries of which only the keys are needed.
+    pub keys: PackedKeys,
 }
 
 impl Entries {
-    /// Iterates over the dead letters, and then over the wrong keys.
+    /// Iterates over the whole dead letters, and then over the packed entries.
     pub fn iter(&self) -> impl Iterator<Item = Cow<'_, Entry>> {
         let letters = self.letters.iter().map(Cow::Borrowed);
-        letters.chain(self.wrong.iter().map(Cow::Owned))
+        letters.chain(self.keys.iter().map(Cow::Owned))
     }
 
     /// Returns the number of entries.
     pub fn len(&self) -> usize {
-        self.letters.len() + self.wrong.len()
+        self.letters.len() + self.keys.len()
     }
 
     /// Returns whether there is no entry.
@@ -33,63 +34,88 @@ impl Entries {
         self.len() == 0
     }
 
-    /// Returns each entry as a dead letter, which takes far more memory for a wrong key.
+    /// Adds a dead letter whose key is to be written as its view has it now, and drops its other values.
+    pub fn push_key(&mut self, mut letter: Entry) {
+        match letter.row_key() {
+            Some(key) => {
+                letter.text = Some(key);
+                self.keys.push(letter);
+            }
+            None => self.letters.push(letter),
+        }
+    }
+
+    /// Returns each entry unpacked, which takes far more memory.
     pub(crate) fn into_letters(mut self) -> Vec<Entry> {
-        self.letters.extend(self.wrong.iter());
+        self.letters.extend(self.keys.iter());
         self.letters
     }
 
     /// Removes the entries of a view.
     pub fn remove_view(&mut self, name: &str) {
         self.letters.retain(|entry| entry.view != name);
-        self.wrong.views.retain(|keys| keys.view != name);
+        self.keys.groups.retain(|keys| keys.view != name);
     }
 }
 
 impl From<Vec<Entry>> for Entries {
     fn from(mut letters: Vec<Entry>) -> Self {
-        let wrong = letters
+        let keys = letters
             .extract_if(.., |entry| entry.category == WRONG)
             .collect();
-        Self { letters, wrong }
+        Self { letters, keys }
     }
 }
 
-impl From<WrongKeys> for Entries {
-    fn from(wrong: WrongKeys) -> Self {
+impl From<PackedKeys> for Entries {
+    fn from(keys: PackedKeys) -> Self {
         let letters = Vec::new();
-        Self { letters, wrong }
+        Self { letters, keys }
     }
 }
 
-/// A list of [`wrong_row`](crate::wrong_row)s that takes about 100 bytes for each. Clones share them.
+/// A list of entries that have only the values of their keys, such as [`wrong_row`](crate::wrong_row)s.
+/// It takes 100 to 150 bytes for each, and clones share them.
 #[derive(Clone, Debug, Default)]
-pub struct WrongKeys {
-    views: Vec<Arc<ViewKeys>>,
+pub struct PackedKeys {
+    groups: Vec<Arc<KeyGroup>>,
 }
 
+/// The entries of one view that have the same category and key columns.
 #[derive(Clone, Debug)]
-pub(crate) struct ViewKeys {
+pub(crate) struct KeyGroup {
     pub(crate) sink_id: String,
     pub(crate) view: String,
+    category: String,
     columns: Vec<String>,
-    /// Each is a JSON array of the correlation key, whether the view has the row, and the key's values.
+    /// Each is a [`Packed`] in JSON.
     keys: Vec<Box<str>>,
 }
 
-type Packed = (String, bool, Vec<Option<String>>);
+/// An entry's correlation key, its id unless that is the same, its timestamp, whether it is a put, and the
+/// values of its key.
+type Packed = (String, Option<String>, Timestamp, bool, Vec<Option<String>>);
 
-impl WrongKeys {
-    /// Adds a [`wrong_row`](crate::wrong_row).
+impl PackedKeys {
+    /// Adds an entry whose `text` has only its key.
     pub fn push(&mut self, entry: Entry) {
         let (columns, values) = entry.text.unwrap_or_default().into_iter().unzip();
-        let packed: Packed = (entry.key, entry.change.op == "put", values);
+        let id = (entry.id != entry.key).then_some(entry.id);
+        let is_put = entry.change.op == "put";
+        let packed: Packed = (entry.key, id, entry.change.time, is_put, values);
         let packed = serde_json::json!(packed).to_string().as_str().into();
-        match self.views.iter_mut().find(|keys| keys.view == entry.view) {
-            Some(keys) => Arc::make_mut(keys).keys.push(packed),
-            None => self.views.push(Arc::new(ViewKeys {
+        let group = self.groups.iter_mut().find(|group| {
+            group.sink_id == entry.sink_id
+                && group.view == entry.view
+                && group.category == entry.category
+                && group.columns == columns
+        });
+        match group {
+            Some(group) => Arc::make_mut(group).keys.push(packed),
+            None => self.groups.push(Arc::new(KeyGroup {
                 sink_id: entry.sink_id,
                 view: entry.view,
+                category: entry.category,
                 columns,
                 keys: vec![packed],
             })),
@@ -98,17 +124,17 @@ impl WrongKeys {
 
     /// Unpacks the entries, one at a time.
     pub fn iter(&self) -> impl Iterator<Item = Entry> {
-        self.views.iter().flat_map(|keys| keys.entries())
+        self.groups.iter().flat_map(|group| group.entries())
     }
 
     /// Returns the number of keys.
     pub fn len(&self) -> usize {
-        self.views.iter().map(|keys| keys.keys.len()).sum()
+        self.groups.iter().map(|group| group.keys.len()).sum()
     }
 
     /// Returns whether there is no key.
     pub fn is_empty(&self) -> bool {
-        self.views.is_empty()
+        self.groups.is_empty()
     }
 
     /// Keeps the entries for which `keeps` returns true.
@@ -116,23 +142,31 @@ impl WrongKeys {
         *self = self.iter().filter(keeps).collect();
     }
 
-    /// Iterates over the keys of each view.
-    pub(crate) fn by_view(&self) -> impl Iterator<Item = (&ViewKeys, Self)> {
-        let alone = |keys: &Arc<ViewKeys>| Self {
-            views: vec![keys.clone()],
-        };
-        self.views.iter().map(move |keys| (&**keys, alone(keys)))
+    /// Returns whether any entry has this category.
+    pub(crate) fn has_category(&self, category: &str) -> bool {
+        self.groups.iter().any(|group| group.category == category)
+    }
+
+    pub(crate) fn into_groups(self) -> Vec<Arc<KeyGroup>> {
+        self.groups
+    }
+
+    pub(crate) fn push_group(&mut self, group: Arc<KeyGroup>) {
+        self.groups.push(group);
     }
 }
 
-impl ViewKeys {
+impl KeyGroup {
     fn entries(&self) -> impl Iterator<Item = Entry> {
         self.keys.iter().map(|packed| {
-            let (key, is_in_view, values): Packed =
+            let (key, id, time, is_put, values): Packed =
                 serde_json::from_str(packed).expect("`push` has written this JSON");
             let text = self.columns.iter().cloned().zip(values).collect();
             let mut entry = wrong_entry(&self.sink_id, &self.view, key, text);
-            if is_in_view {
+            entry.id = id.unwrap_or(entry.id);
+            entry.category.clone_from(&self.category);
+            entry.change.time = time;
+            if is_put {
                 entry.change.op = "put".into();
             }
             entry
@@ -140,13 +174,13 @@ impl ViewKeys {
     }
 }
 
-impl Extend<Entry> for WrongKeys {
+impl Extend<Entry> for PackedKeys {
     fn extend<I: IntoIterator<Item = Entry>>(&mut self, entries: I) {
         entries.into_iter().for_each(|entry| self.push(entry));
     }
 }
 
-impl FromIterator<Entry> for WrongKeys {
+impl FromIterator<Entry> for PackedKeys {
     fn from_iter<I: IntoIterator<Item = Entry>>(entries: I) -> Self {
         let mut keys = Self::default();
         keys.extend(entries);

@@ -26,7 +26,7 @@ use selected::SelectedKeys;
 /// The ordinal of the first row that follows an outdated event. No timestamp has so many changes.
 const FOLLOW_UP_ORDINAL: u32 = 1 << 30;
 
-/// The size from which the rows of a repair leave the memory.
+/// The size from which the rows of packed keys leave the memory.
 const SEGMENT_BYTES: usize = 1 << 20;
 
 /// Determines the rows to write for the selected dead letters of one view.
@@ -220,10 +220,10 @@ impl ViewReplay {
         }
     }
 
-    /// Returns the rows of a repair's snapshot once they are worth a segment, so that the caller can keep
+    /// Returns the snapshot's rows for packed keys once they are worth a segment, so that the caller can keep
     /// them on disk. Some may turn out to be [outdated](Replayed::outdated).
     pub(crate) fn take_rows(&mut self) -> Option<Chunk> {
-        if self.entries.wrong.is_empty() || self.has_changes || self.rows.byte_len() < SEGMENT_BYTES
+        if self.entries.keys.is_empty() || self.has_changes || self.rows.byte_len() < SEGMENT_BYTES
         {
             return None;
         }
@@ -251,7 +251,7 @@ impl ViewReplay {
         let chunks = match self.envelope {
             Envelope::Upsert => {
                 outdated = self.outdated();
-                self.keep_absent(&entries.letters);
+                self.keep_absent(&entries);
                 self.delete_missing(&entries);
                 self.one_row_per_key(&entries.letters)
             }
@@ -261,7 +261,7 @@ impl ViewReplay {
             }
         };
         let mut replayed = Replayed::new(self.index, entries.letters, chunks, self.stays);
-        replayed.wrong = entries.wrong;
+        replayed.keys = entries.keys;
         replayed.outdated = outdated;
         replayed.add_aliases(self.aliases.found);
         Ok(replayed)
@@ -308,26 +308,28 @@ impl ViewReplay {
     /// Keeps the dead letters whose keys the view no longer has, and that no delete resolves: a possible
     /// leftover, and a rejected row if the target is meant to keep such rows. Writing the latter back
     /// could overwrite a later version of its row.
-    fn keep_absent(&mut self, entries: &[Entry]) {
-        if entries.is_empty() {
-            return;
-        }
+    fn keep_absent(&mut self, entries: &Entries) {
         // The stream shows a key that has left after its snapshot as a delete.
         let deletes = (0..self.rows.rows()).filter(|row| self.rows.op(*row) == Op::Delete);
         let key = |row| keys::correlation_key(&self.sink_id, &self.view, &self.rows, row);
         let deleted = BTreeSet::from_iter(deletes.map(key));
-        let is_absent =
-            |entry: &&Entry| self.selected.is_missing(&entry.key) || deleted.contains(&entry.key);
-        for entry in Vec::from_iter(entries.iter().filter(is_absent)) {
+        let mut absent = Vec::new();
+        for entry in entries.iter() {
+            if !self.selected.is_missing(&entry.key) && !deleted.contains(&entry.key) {
+                continue;
+            }
             let stays = if entry.category == POSSIBLE_LEFTOVER {
                 Stays::PossibleLeftover
-            } else if self.keeps_deleted_rows && kept::has_row(entry) {
+            } else if self.keeps_deleted_rows && kept::has_row(&entry) {
                 Stays::OnlyCopy
             } else {
                 continue;
             };
-            self.selected.find(&entry.key);
-            self.stays.insert(entry.key.clone(), stays);
+            absent.push((entry.key.clone(), stays));
+        }
+        for (key, stays) in absent {
+            self.selected.find(&key);
+            self.stays.insert(key, stays);
         }
     }
 

@@ -29,7 +29,7 @@ mod tests;
 mod writes;
 
 pub use counted::CountedReplay;
-pub use entries::{Entries, WrongKeys};
+pub use entries::{Entries, PackedKeys};
 pub use error::{ReplayError, Stays};
 pub use kept::wrong_row;
 pub use keyed::ViewReplay;

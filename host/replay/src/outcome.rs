@@ -11,15 +11,15 @@ use mz_sink_core::types::{Envelope, Op, Timestamp, View};
 
 use super::event_form::EventForm;
 use super::kept::WRONG;
-use super::{Stays, WrongKeys};
+use super::{PackedKeys, Stays};
 
 /// The result of a replay for the dead letters of one view.
 #[derive(Clone, Debug)]
 pub struct Replayed {
     /// The dead letters that were selected for the replay.
     pub entries: Vec<Entry>,
-    /// The keys that were selected for a repair.
-    pub wrong: WrongKeys,
+    /// The selected entries that have only their keys.
+    pub keys: PackedKeys,
     /// The rows to write to the sink, after the `spilled` ones.
     pub rows: Vec<Arc<Chunk>>,
     /// The rows from [`ViewRead::take_rows`](crate::read::ViewRead::take_rows), which the caller adds.
@@ -83,7 +83,7 @@ impl Replayed {
         let chunks = chunks.into_iter().filter(|chunk| chunk.rows() > 0);
         Self {
             entries,
-            wrong: WrongKeys::default(),
+            keys: PackedKeys::default(),
             spilled: Vec::new(),
             outdated: BTreeSet::new(),
             rows: chunks.map(Arc::new).collect(),
@@ -140,17 +140,17 @@ impl Replayed {
             .collect();
         let is_kept = |entry: &Entry| names.contains(&entry.key) || names.contains(&entry.id);
         self.entries.retain(is_kept);
-        self.wrong.retain(is_kept);
+        self.keys.retain(is_kept);
     }
 
     /// Whether the entries come from a comparison with the target.
     pub fn is_repair(&self) -> bool {
-        !self.wrong.is_empty() || self.entries.iter().any(|entry| entry.category == WRONG)
+        self.keys.has_category(WRONG) || self.entries.iter().any(|entry| entry.category == WRONG)
     }
 
     /// Iterates over all selected entries, each with the reason why it was not written, if any.
     pub fn outcomes(&self) -> impl Iterator<Item = (Entry, Option<Stays>)> {
-        let entries = self.entries.iter().cloned().chain(self.wrong.iter());
+        let entries = self.entries.iter().cloned().chain(self.keys.iter());
         entries.map(|entry| {
             let stays = self.stays(&entry);
             (entry, stays)

@@ -35,14 +35,13 @@ pub fn plan<E: From<ReplayError> + From<SessionError>>(
         if sends_events || options.pairs_rows || config.envelope != Envelope::Upsert {
             selected
                 .letters
-                .extend(std::mem::take(&mut selected.wrong).iter());
+                .extend(std::mem::take(&mut selected.keys).iter());
         }
-        let entries = &mut selected.letters;
         let view = &committed.views[index];
         if config.envelope == Envelope::Upsert && !sends_events {
-            backdate_replaced(entries, &committed.objects[index].object);
+            backdate_replaced(&mut selected, &committed.objects[index].object);
         }
-        if let Some(time) = entries.iter().map(|entry| entry.change.time).max()
+        if let Some(time) = selected.iter().map(|entry| entry.change.time).max()
             && time >= frontier
         {
             return Err(ReplayError::TooEarly { frontier, time }.into());
@@ -50,7 +49,7 @@ pub fn plan<E: From<ReplayError> + From<SessionError>>(
         if sends_events || options.pairs_rows {
             let indexed = (index as u32, view);
             let events = events::take(
-                entries,
+                &mut selected.letters,
                 indexed,
                 config.envelope,
                 options.pairs_rows,
@@ -77,15 +76,25 @@ pub fn plan<E: From<ReplayError> + From<SessionError>>(
 /// Backdates the dead letters that cannot be from `object`, because it has not reached their time. The
 /// snapshot of a scheduled view is dated just before its next refresh, and a view that replaces it moves the
 /// committed frontier back. Its dead letters would then look like those of a pending write.
-fn backdate_replaced(entries: &mut [Entry], object: &Object) {
+fn backdate_replaced(entries: &mut Entries, object: &Object) {
     let Some(frontiers) = &object.frontiers else {
         return;
     };
-    for entry in entries {
-        if entry.change.time.saturating_sub(CATALOG_LAG_MS) > frontiers.write {
+    let is_ahead =
+        |entry: &Entry| entry.change.time.saturating_sub(CATALOG_LAG_MS) > frontiers.write;
+    if !entries.iter().any(|entry| is_ahead(&entry)) {
+        return;
+    }
+    let backdated = |mut entry: Entry| {
+        if is_ahead(&entry) {
             entry.change.time = 0;
         }
-    }
+        entry
+    };
+    *entries = Entries {
+        letters: entries.letters.drain(..).map(backdated).collect(),
+        keys: entries.keys.iter().map(backdated).collect(),
+    };
 }
 
 /// Returns the configuration for reading the current rows of `entries`. If the sink gets previous
@@ -125,8 +134,10 @@ pub fn by_view(
     for entry in entries.letters {
         of[index(&entry.sink_id, &entry.view)?].letters.push(entry);
     }
-    for (keys, wrong) in entries.wrong.by_view() {
-        of[index(&keys.sink_id, &keys.view)?].wrong = wrong;
+    for group in entries.keys.into_groups() {
+        of[index(&group.sink_id, &group.view)?]
+            .keys
+            .push_group(group);
     }
     let of = of.into_iter().enumerate();
     Ok(of.filter(|(_, entries)| !entries.is_empty()).collect())

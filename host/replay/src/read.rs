@@ -229,7 +229,7 @@ impl ViewRead {
         }
     }
 
-    /// Returns rows of a large repair, which the caller can keep on disk and must add to
+    /// Returns rows of a large repair or replay, which the caller can keep on disk and must add to
     /// [`Replayed::spilled`]. Without this call after each row, all rows stay in memory.
     pub fn take_rows(&mut self) -> Option<Chunk> {
         match &mut self.stage {

@@ -1,4 +1,4 @@
-//! Keeps the rows of a large repair on disk until they are written.
+//! Keeps the rows of a large repair or replay on disk until they are written.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};

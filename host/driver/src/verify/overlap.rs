@@ -8,7 +8,7 @@ use foldhash::quality::RandomState;
 use mz_sink_compare::Form;
 use mz_sink_core::session::SessionConfig;
 use mz_sink_core::typed::ValueForm;
-use mz_sink_replay::WrongKeys;
+use mz_sink_replay::PackedKeys;
 
 use super::VerifyFailure;
 use super::target::for_each_page;
@@ -26,7 +26,7 @@ pub async fn overlapping_views(
     source: &mut impl Source,
     sink: &mut impl ReadBack,
     config: &SessionConfig,
-    extra: &WrongKeys,
+    extra: &PackedKeys,
 ) -> Result<BTreeSet<String>, VerifyFailure> {
     let found = async {
         let opened = open(source, &mut Writer::new(sink, None), config).await?;

@@ -1,6 +1,7 @@
 //! Replays the selected dead letters in parts that fit the memory, and removes those that were written.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use mz_sink_core::dead_letter::Entry;
 use mz_sink_core::dead_letter::index::digest;
@@ -8,18 +9,22 @@ use mz_sink_core::types::{Envelope, Guarantee};
 use mz_sink_driver::RepairHooks;
 use mz_sink_message::plural;
 use mz_sink_replay::read::ReplayOptions;
-use mz_sink_replay::{Replayed, Stays};
+use mz_sink_replay::{Entries, Replayed, Stays};
 
 use super::delivered::Reopened;
 use super::{LetterStore, Selected, counted, rewrite};
 use crate::deployment::Deployment;
 use crate::failure::Failure;
+use crate::worker::spill_files;
 
-/// The memory that a replay needs for each byte of a stored dead letter.
+/// The memory that a replay needs for each byte of a dead letter whose values it sends.
 const MEMORY_PER_BYTE: usize = 8;
 
-/// The size below which a part would save little memory, and cost another read of its views.
-const MIN_PART_BYTES: usize = 2 << 20;
+/// The memory that a replay needs for a dead letter whose key it reads from the view.
+const MEMORY_PER_KEY: usize = 256;
+
+/// The memory below which a part would save little, and cost another read of its views.
+const MIN_PART_BYTES: usize = 16 << 20;
 
 /// The combined results of the parts of a replay.
 #[derive(Default)]
@@ -33,8 +38,8 @@ struct Tally {
 impl Tally {
     fn add(&mut self, replayed: &[Replayed]) {
         self.rows += replayed.iter().map(Replayed::rows_written).sum::<usize>();
-        for (group, entry) in replayed_entries(replayed) {
-            match group.stays(entry) {
+        for (entry, stays) in replayed.iter().flat_map(Replayed::outcomes) {
+            match stays {
                 Some(why) => *self.kept.entry(why).or_default() += 1,
                 None => drop(self.done.insert(digest(&entry.id))),
             }
@@ -87,13 +92,26 @@ pub async fn replay_into(
     let part_bytes = if session.envelope == Envelope::Diff && !sends_events {
         usize::MAX
     } else {
-        (deployment.config.buffer.memory as usize / MEMORY_PER_BYTE).max(MIN_PART_BYTES)
+        (deployment.config.buffer.memory as usize).max(MIN_PART_BYTES)
     };
-    let parts = selected.parts(part_bytes);
+    let needs_only_keys = session.envelope == Envelope::Upsert && !sends_events;
+    let cost: fn(usize) -> usize = if needs_only_keys {
+        |_| MEMORY_PER_KEY
+    } else {
+        |length| length * MEMORY_PER_BYTE
+    };
+    let parts = selected.parts(part_bytes, cost);
     let mut tally = Tally::default();
     let outcome = async {
         for part in &parts {
-            let entries = selected.read(part)?;
+            let mut entries = Entries::default();
+            for letter in selected.read(part) {
+                if needs_only_keys {
+                    entries.push_key(letter?);
+                } else {
+                    entries.letters.push(letter?);
+                }
+            }
             replay_part(deployment, entries, options, sends_events, &mut tally).await?;
         }
         Ok::<_, Failure>(())
@@ -105,7 +123,7 @@ pub async fn replay_into(
     }
     // Only a transactional target has constraints between rows.
     let is_split = parts.len() > 1 && session.guarantee == Guarantee::Transactional;
-    let mebibytes = (selected.bytes() * MEMORY_PER_BYTE).div_ceil(1 << 20);
+    let mebibytes = selected.bytes(cost).div_ceil(1 << 20);
     let hint = format!(
         "the replay had {} parts. If their rows depend on each other, as with a foreign key, set \
          buffer.memory to {mebibytes}MiB for a single part",
@@ -114,10 +132,7 @@ pub async fn replay_into(
     let Err(mut failure) = outcome else {
         let mut report = tally.report(is_dry_run);
         if is_split && tally.kept.contains_key(&Stays::Refused) {
-            report += &format!(
-                "{hint}
-"
-            );
+            report += &format!("{hint}\n");
         }
         return Ok((report, tally.kept.is_empty()));
     };
@@ -138,21 +153,23 @@ pub async fn replay_into(
 /// Writes one part, and adds what it has written to `tally`, also if it fails.
 async fn replay_part(
     deployment: &Deployment,
-    entries: Vec<Entry>,
+    entries: Entries,
     options: ReplayOptions,
     sends_events: bool,
     tally: &mut Tally,
 ) -> Result<(), Failure> {
+    let spill = Arc::new(spill_files(&deployment.config)?);
     // An old event makes the receiver wrong until the current row has followed it, even if this
     // process dies in between.
     let reopened = (sends_events && !options.is_rehearsal)
-        .then(|| Reopened::new(&deployment.config, &entries));
+        .then(|| Reopened::new(&deployment.config, &entries.letters));
     let mut delivered = Vec::new();
     let hooks = RepairHooks {
         delivered: Some(&mut delivered),
+        spill: Some(spill),
         ..RepairHooks::default()
     };
-    let outcome = rewrite(deployment, entries.into(), options, hooks).await;
+    let outcome = rewrite(deployment, entries, options, hooks).await;
     if let Some(reopened) = reopened {
         let has_written = outcome.is_ok() || !delivered.is_empty();
         let untouched = outcome.as_deref().map(untouched_keys).unwrap_or_default();

@@ -67,9 +67,10 @@ impl Selected {
         self.locations.is_empty()
     }
 
-    /// Returns the size of the dead letters as they are stored.
-    pub(super) fn bytes(&self) -> usize {
-        self.locations.iter().map(|location| location.length).sum()
+    /// Returns the memory that one part with all dead letters would take. See [`Self::parts`].
+    pub(super) fn bytes(&self, cost: fn(usize) -> usize) -> usize {
+        let lengths = self.locations.iter().map(|location| location.length);
+        lengths.map(cost).sum()
     }
 
     /// Reads the dead letters one at a time, the oldest first.
@@ -81,13 +82,17 @@ impl Selected {
     }
 
     /// Divides the dead letters into parts of about `max_bytes`, the oldest first. All dead letters of a key
-    /// are in the part of its oldest one.
-    pub(super) fn parts(&mut self, max_bytes: usize) -> Vec<Vec<Location>> {
+    /// are in the part of its oldest one. `cost` returns the memory for a dead letter of a given length.
+    pub(super) fn parts(
+        &mut self,
+        max_bytes: usize,
+        cost: fn(usize) -> usize,
+    ) -> Vec<Vec<Location>> {
         self.locations
             .sort_unstable_by_key(|location| location.position);
         let mut bytes_of_key = HashMap::<u64, usize>::new();
         for location in &self.locations {
-            *bytes_of_key.entry(location.key).or_default() += location.length;
+            *bytes_of_key.entry(location.key).or_default() += cost(location.length);
         }
         let mut part_of_key = HashMap::new();
         let mut parts: Vec<Vec<Location>> = Vec::new();
@@ -107,10 +112,11 @@ impl Selected {
     }
 
     /// Reads one of the [parts](Self::parts).
-    pub(super) fn read(&mut self, part: &[Location]) -> Result<Vec<Entry>, Failure> {
-        part.iter()
-            .map(|location| read(&mut self.lines, location))
-            .collect()
+    pub(super) fn read(
+        &mut self,
+        part: &[Location],
+    ) -> impl Iterator<Item = Result<Entry, Failure>> {
+        part.iter().map(|location| read(&mut self.lines, location))
     }
 }
 
@@ -160,8 +166,10 @@ mod tests {
             ids(selected.iter().map(Result::unwrap).collect()),
             "012345678"
         );
-        let parts = selected.parts(3 * letter(0, 'a').line.len());
-        let parts = parts.iter().map(|part| ids(selected.read(part).unwrap()));
+        let parts = selected.parts(3 * letter(0, 'a').line.len(), |length| length);
+        let parts = parts
+            .iter()
+            .map(|part| ids(selected.read(part).map(Result::unwrap).collect()));
         assert_eq!(Vec::from_iter(parts), ["013", "24", "5678"]);
     }
 }

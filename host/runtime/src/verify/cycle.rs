@@ -11,7 +11,7 @@ use mz_sink_config::Config;
 use mz_sink_driver::budget::BudgetShare;
 use mz_sink_driver::{Progress, Verified, VerifyLimits, VerifyProgress};
 use mz_sink_replay::read::ReplayOptions;
-use mz_sink_replay::{Replayed, Stays, WrongKeys};
+use mz_sink_replay::{PackedKeys, Replayed, Stays};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -132,7 +132,7 @@ impl Cycle {
         let (mut first, mut deletes) = split_deletes(&deployment, wrong.into_iter().flatten());
         // Only an operator may delete rows that can belong to another writer.
         let withheld = if has_other_rows(&deployment, found) {
-            deletes = WrongKeys::default();
+            deletes = PackedKeys::default();
             Some(Unrepaired::OtherRows)
         } else {
             withhold_unsafe_deletes(&deployment, &mut deletes).await?
@@ -312,7 +312,7 @@ impl Cycle {
     /// the sink, or `None` if the round is outdated.
     async fn write(
         &self,
-        wrong: WrongKeys,
+        wrong: PackedKeys,
         owner_epoch: &(dyn Fn() -> Option<u64> + Sync),
         result: &mut Verification,
     ) -> Result<Option<bool>, Failure> {
@@ -378,8 +378,8 @@ impl Cycle {
     fn plan(
         &self,
         found: &[Verified],
-        first: &WrongKeys,
-        deferred: &WrongKeys,
+        first: &PackedKeys,
+        deferred: &PackedKeys,
         withheld_deletes: Option<Unrepaired>,
     ) -> RepairPlan {
         let deletes = match withheld_deletes {

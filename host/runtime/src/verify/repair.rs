@@ -13,7 +13,7 @@ use mz_sink_driver::{
 };
 use mz_sink_message::{Message, short_command};
 use mz_sink_replay::read::ReplayOptions;
-use mz_sink_replay::{Replayed, Stays, WrongKeys, wrong_row};
+use mz_sink_replay::{PackedKeys, Replayed, Stays, wrong_row};
 
 use super::{VerifyRequest, compare_settled, failure, keeps_duplicated_keys, record};
 use crate::dead_letters::WorkerDeadLetters;
@@ -107,7 +107,7 @@ pub async fn repair(
             let still_wrong = record::differing_keys(&deployment.config.sink_id, &later);
             deletes.retain(|entry| still_wrong.contains(&record::digest(entry)));
             if !has_no_missing_rows(&later) {
-                deletes = WrongKeys::default();
+                deletes = PackedKeys::default();
                 let must_wait = repaired.left.contains_key(&Stays::JustChanged.to_string());
                 withheld = Some(if must_wait {
                     Unrepaired::AwaitsCommit
@@ -143,7 +143,7 @@ impl Repaired {
     async fn write(
         &mut self,
         deployment: &Deployment,
-        wrong: WrongKeys,
+        wrong: PackedKeys,
         options: ReplayOptions,
     ) -> Result<Vec<u64>, Failure> {
         let keys = wrong.iter().map(|entry| record::digest(&entry)).collect();
@@ -164,7 +164,7 @@ impl Repaired {
 pub(super) fn split_deletes(
     deployment: &Deployment,
     wrong: impl Iterator<Item = Entry>,
-) -> (WrongKeys, WrongKeys) {
+) -> (PackedKeys, PackedKeys) {
     let is_deferred = deployment.mode().is_leased();
     wrong.partition(|entry| !is_deferred || entry.change.op == "put")
 }
@@ -177,12 +177,12 @@ pub(super) fn has_no_missing_rows(views: &[Verified]) -> bool {
 /// reason if it removed any.
 pub(super) async fn withhold_unsafe_deletes(
     deployment: &Deployment,
-    deletes: &mut WrongKeys,
+    deletes: &mut PackedKeys,
 ) -> Result<Option<Unrepaired>, Failure> {
     // In a shared target, a row counts as extra only if it duplicates one of the view's rows, so
     // deleting its key could remove the correct row too.
     if !deletes.is_empty() && deployment.shares_target() {
-        *deletes = WrongKeys::default();
+        *deletes = PackedKeys::default();
         return Ok(Some(Unrepaired::Duplicates));
     }
     let session = deployment.session();
@@ -200,7 +200,7 @@ pub(super) async fn withhold_unsafe_deletes(
 
 pub(super) async fn write_rows(
     deployment: &Deployment,
-    wrong: WrongKeys,
+    wrong: PackedKeys,
     options: ReplayOptions,
     worker: Option<(PauseWorker<'_>, BudgetShare)>,
 ) -> Result<Vec<Replayed>, Failure> {
