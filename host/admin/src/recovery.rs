@@ -202,6 +202,7 @@ impl DeadLetterSummary {
             },
             snapshot: self.snapshot,
             event: false,
+            version: false,
             displaced: false,
             text: None,
             line: String::new(),

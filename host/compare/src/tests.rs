@@ -20,6 +20,7 @@ fn view(columns: &[(&str, ColumnType)]) -> View {
         columns: columns.collect(),
         key: vec![0],
         joined: 0,
+        keeps_history: false,
     }
 }
 

@@ -16,6 +16,7 @@ mod routing;
 pub(crate) mod singleton;
 #[cfg(test)]
 mod tests;
+mod view_setting;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -28,6 +29,7 @@ pub use name::{ObjectRef, is_allowed};
 pub use resolved::{LookUpResult, Refresh, ResolvedObject};
 pub(crate) use routing::Routing;
 pub use singleton::{EarlierKey, SINGLETON_KEY};
+pub(crate) use view_setting::ViewSetting;
 
 use crate::statements::identifier;
 use crate::typed::SCALARS;
@@ -135,6 +137,7 @@ impl Object {
             columns: self.columns.iter().map(|(c, _)| c.clone()).collect(),
             key,
             joined: 0,
+            keeps_history: false,
         })
     }
 

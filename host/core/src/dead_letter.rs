@@ -105,6 +105,9 @@ impl Refused<'_> {
         if self.is_event && self.is_snapshot {
             line["event"] = true.into();
         }
+        if view.keeps_history && chunk.op(row) == Op::Put {
+            line["version"] = true.into();
+        }
         if let Some(server_message) = self.server_message {
             line["server_message"] = server_message.into();
         }
@@ -162,6 +165,9 @@ pub struct Entry {
     /// the same values supersedes such a row.
     #[serde(default)]
     pub event: bool,
+    /// Whether the row is a version in [a history](View::keeps_history), which nothing supersedes.
+    #[serde(default)]
+    pub version: bool,
     /// Whether the line is a [displacement](DISPLACED), or the tombstone of one.
     #[serde(default)]
     pub displaced: bool,

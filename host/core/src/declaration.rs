@@ -65,6 +65,8 @@ pub struct Declaration {
     pub embeddings: Option<String>,
     /// The setting that makes the target keep the rows that leave their view.
     pub keeps_deleted_rows: Option<String>,
+    /// The path of the setting that makes the target keep every version of a view's rows.
+    pub history: Option<String>,
     /// The settings that choose the destination of a row.
     pub routing: Option<DeclaredRouting>,
     /// The types that the sink stores identically whether it gets text or typed values.
@@ -148,6 +150,7 @@ impl Declaration {
             volatile: condition("mz:volatile"),
             embeddings: name("mz:embeddings"),
             keeps_deleted_rows: name("mz:keeps-deleted-rows"),
+            history: name("mz:history"),
             routing: DeclaredRouting::deserialize(&schema["mz:routing"]).ok(),
             native_types: strings(&schema["mz:native-types"]).collect(),
             optional_capabilities: strings(&schema["mz:optional-capabilities"]).collect(),

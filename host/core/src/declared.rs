@@ -148,6 +148,7 @@ impl DeclaredColumns {
         match View::with_key(&view.name, columns, &key) {
             Some(projected) if problems.is_empty() => Ok(View {
                 joined: view.joined,
+                keeps_history: view.keeps_history,
                 ..projected
             }),
             _ => Err(mismatch(problems.join(", and "))),

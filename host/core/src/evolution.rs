@@ -16,7 +16,7 @@ pub use crate::checkpoint::{digest::address, settings::StoredSettings};
 
 use crate::admission::Templates;
 use crate::catalog::singleton::SINGLETON_KEY;
-use crate::catalog::{CatalogError, Change, Object, Reconciled, Routing};
+use crate::catalog::{CatalogError, Change, Object, Reconciled, Routing, ViewSetting};
 use crate::checkpoint::target::OtherRows;
 use crate::checkpoint::{Checkpoint, ViewIdentity};
 use crate::declaration::{Declaration, TYPED_VALUES};
@@ -56,6 +56,8 @@ pub struct SchemaPolicy {
     pub(crate) declares_constant_key: bool,
     pub(crate) templates: Templates,
     pub(crate) routing: Arc<Routing>,
+    /// The setting that the sink names in `mz:history`.
+    pub(crate) histories: Arc<ViewSetting>,
     pub(crate) value_form: ValueForm,
     /// The types that the sink stores identically whether it receives text or typed values.
     pub(crate) native_types: Vec<String>,
@@ -79,8 +81,11 @@ impl SchemaPolicy {
         declaration: &Declaration,
         settings: &serde_json::Value,
     ) -> Self {
+        let histories = declaration.history.as_ref();
+        let histories = histories.map(|path| ViewSetting::select(settings, path));
         Self {
             on_change,
+            histories: Arc::new(histories.unwrap_or_default()),
             computes_embeddings: !declaration.embeddings_in(settings).is_empty(),
             declares_constant_key: declaration.takes_constant_key,
             sink_follows: declaration.follows_schema_changes,
@@ -93,6 +98,11 @@ impl SchemaPolicy {
             // A component with an invalid declaration of its columns fails to load.
             columns: declaration.columns.clone().unwrap_or_default(),
         }
+    }
+
+    /// Returns whether the settings ask for the history of any view.
+    pub fn has_histories(&self) -> bool {
+        !self.histories.is_empty()
     }
 
     /// Selects whether the sink receives text or typed values. Call this only once. Checkpoints

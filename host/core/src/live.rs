@@ -353,6 +353,7 @@ impl Stream {
             columns,
             key,
             joined: 0,
+            keeps_history: false,
         };
         let start = match (config.as_of, config.with_snapshot) {
             (Some(as_of), true) => Start::SnapshotAt(as_of),

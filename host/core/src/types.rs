@@ -88,6 +88,9 @@ pub struct View {
     /// How many columns at the end of `key` are there only because they choose the destination.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub joined: usize,
+    /// Whether the target keeps every version of a row, so that no change makes up for an earlier one.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_history: bool,
 }
 
 pub(crate) fn is_zero(count: &usize) -> bool {
@@ -103,6 +106,7 @@ impl View {
             key: key.iter().map(position).collect::<Option<_>>()?,
             columns,
             joined: 0,
+            keeps_history: false,
         })
     }
 

@@ -50,6 +50,7 @@ pub(super) fn wrong_entry(
         },
         snapshot: false,
         event: false,
+        version: false,
         displaced: false,
         text: Some(key),
         line: String::new(),

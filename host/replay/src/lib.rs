@@ -6,7 +6,8 @@
 //! key that changed at `F - 1` itself has to wait, unless that change is the dead letter. With the
 //! diff envelope, [`CountedReplay`] corrects the row's count in the same way. An event sink gets
 //! the original [events], with their timestamps, ordinals and ids, and then the
-//! [current rows](follow_up) of the keys whose events are outdated.
+//! [current rows](follow_up) of the keys whose events are outdated. A history gets its
+//! rejected versions, with their timestamps.
 //!
 //! A replay never moves the frontier. It claims a new epoch as a worker does, and releases the sink
 //! with its last write, so that a running worker can continue.
@@ -26,6 +27,7 @@ pub mod plan;
 pub mod read;
 #[cfg(test)]
 mod tests;
+mod versions;
 mod writes;
 
 pub use counted::CountedReplay;

@@ -62,6 +62,9 @@ impl Refusal {
         Self {
             view: chunk.view,
             names: match envelope {
+                Envelope::Upsert if view.keeps_history => {
+                    vec![keys::correlation_key(sink_id, view, chunk, row), id(false)]
+                }
                 Envelope::Upsert => vec![keys::correlation_key(sink_id, view, chunk, row)],
                 // The idempotency key depends on whether the row was part of a snapshot. That is
                 // unknown here, so compute both variants.
@@ -177,6 +180,9 @@ impl Replayed {
     /// Returns why a dead letter must remain, or `None` if the replay has resolved it.
     pub fn stays(&self, entry: &Entry) -> Option<Stays> {
         let of = |name| self.stays.get(name).copied();
+        if entry.version {
+            return of(&entry.id);
+        }
         of(&entry.key).or_else(|| of(&entry.id))
     }
 }

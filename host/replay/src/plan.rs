@@ -9,7 +9,7 @@ use mz_sink_core::session::{SessionConfig, SessionError};
 use mz_sink_core::types::{Envelope, View};
 
 use super::read::{Committed, ReplayOptions, ViewRead};
-use super::{Entries, ReplayError, Replayed, events, follow_up};
+use super::{Entries, ReplayError, Replayed, events, follow_up, versions};
 
 /// How far the catalog's write frontier may trail a view's changes, in milliseconds.
 const CATALOG_LAG_MS: u64 = 60_000;
@@ -67,6 +67,11 @@ pub fn plan<E: From<ReplayError> + From<SessionError>>(
             let pending = CatalogError::SnapshotPending(view.name.clone());
             return Err(SessionError::from(pending).into());
         }
+        let letters = &mut selected.letters;
+        replayed.extend(versions::take(letters, &config.sink_id, index as u32, view));
+        if selected.is_empty() {
+            continue;
+        }
         let config = for_current_rows(config, options, &selected.letters);
         reads.push(ViewRead::new(committed, index, config, selected, options)?);
     }
@@ -86,7 +91,7 @@ fn backdate_replaced(entries: &mut Entries, object: &Object) {
         return;
     }
     let backdated = |mut entry: Entry| {
-        if is_ahead(&entry) {
+        if is_ahead(&entry) && !entry.version {
             entry.change.time = 0;
         }
         entry

@@ -86,6 +86,7 @@ impl Deployment {
         }
         crate::state::keep_by_default(&mut config);
         previous_rows::check(&config, &inspection)?;
+        spec::check_histories(&config, &inspection)?;
         checkpoints::check_other_rows(&config, &inspection)?;
         let connect = connect_options(&config)?;
         let http_queue = Arc::new(SinkQueue::new(

@@ -6,10 +6,13 @@ use mz_sink_core::delivery::DeliveryMode;
 use mz_sink_core::evolution::SchemaPolicy;
 use mz_sink_core::other_rows::OtherRows;
 use mz_sink_core::recovery::SinkSpec;
+use mz_sink_core::session::OnFailure;
 use mz_sink_core::typed::ValueForm;
 use mz_sink_core::types::Guarantee;
+use mz_sink_message::Message;
 use mz_sink_sandbox::Inspection;
 
+use crate::failure::Failure;
 use crate::previous_rows;
 
 #[cfg(test)]
@@ -45,6 +48,18 @@ pub fn resolve(config: &Config, inspection: &Inspection) -> SinkSpec {
             && mode.sends_events(),
         is_volatile: declaration.volatile.holds(&config.sink) && !mode.sends_events(),
     }
+}
+
+/// Refuses to skip batches if the target keeps a history, whose versions would then end too late.
+pub(crate) fn check_histories(config: &Config, inspection: &Inspection) -> Result<(), Failure> {
+    if config.retry.on_failure != OnFailure::Skip
+        || !resolve(config, inspection).schema.has_histories()
+    {
+        return Ok(());
+    }
+    let problem = Message::new("a history needs every change, so its sink cannot skip a batch");
+    let problem = problem.advise("remove this setting");
+    Err(config.wrong("retry.on_failure", problem).into())
 }
 
 /// Returns whether a sink relies on the host's lease, because its target has no compare-and-set.

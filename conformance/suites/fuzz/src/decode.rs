@@ -88,6 +88,7 @@ pub fn run(data: &[u8]) {
         columns,
         key,
         joined: 0,
+        keeps_history: false,
     };
     let Ok(decoder) = Decoder::new(&view, envelope, &names) else {
         return;
@@ -127,6 +128,7 @@ pub fn run(data: &[u8]) {
                 }],
                 key: Vec::new(),
                 joined: 0,
+                keeps_history: false,
             };
             let names = ["mz_timestamp", "mz_progressed", "mz_diff", "x"].map(String::from);
             let decoder = Decoder::new(&one, Envelope::Diff, &names).expect("it has a column");

@@ -128,6 +128,7 @@ pub fn run(data: &[u8]) {
         ],
         key: vec![0],
         joined: 0,
+        keeps_history: false,
     };
     let names = ["mz_timestamp", "mz_progressed", "mz_state", "k", "v"].map(String::from);
     let decoder = Decoder::new(&view, Envelope::Upsert, &names).expect("the view has these");

@@ -110,6 +110,7 @@ pub(crate) fn entry(sink_id: &str, letter: &Letter) -> Option<Entry> {
         key: layout.key().iter().filter_map(at).collect(),
         columns,
         joined: 0,
+        keeps_history: false,
     };
     let texts = BTreeMap::from([
         ("id".to_owned(), Some(letter.key.id.to_string())),

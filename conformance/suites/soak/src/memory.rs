@@ -165,6 +165,7 @@ fn view() -> View {
         ],
         key: vec![0],
         joined: 0,
+        keeps_history: false,
     }
 }
 

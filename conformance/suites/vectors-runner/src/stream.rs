@@ -61,6 +61,7 @@ pub(crate) fn value(input: ServerText) -> Result<Value, String> {
         columns: vec![column("x", ty.clone(), true)],
         key: Vec::new(),
         joined: 0,
+        keeps_history: false,
     };
     let names = names(["mz_timestamp", "mz_progressed", "mz_diff", "x"]);
     let decoder = Decoder::new(&view, Envelope::Diff, &names).map_err(|found| found.to_string())?;
@@ -108,6 +109,7 @@ pub(crate) fn typed_value(input: ServerText) -> Result<Value, String> {
         columns: vec![column("x", ty.clone(), true)],
         key: Vec::new(),
         joined: 0,
+        keeps_history: false,
     };
     let data = &mut empty(&view).columns[0];
     text::push(&mut data.values, &ty, input.text.as_bytes()).ok_or("the text is invalid")?;
@@ -159,6 +161,7 @@ pub(crate) fn view(columns: &[InputColumn], key: &[String]) -> Result<View, Stri
         key: key.iter().map(position).collect::<Result<_, _>>()?,
         columns: columns.iter().map(held).collect(),
         joined: 0,
+        keeps_history: false,
     })
 }
 
@@ -216,6 +219,7 @@ fn keyed_view() -> View {
         ],
         key: vec![0],
         joined: 0,
+        keeps_history: false,
     }
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use mz_sink_message::Message;
 
-use super::{CatalogError, LookUpResult, ResolvedObject, Routing, Table};
+use super::{CatalogError, LookUpResult, ResolvedObject, Routing, Table, ViewSetting};
 use crate::declared::DeclaredColumns;
 use crate::statements::literals;
 use crate::view_identity::view_shard;
@@ -143,6 +143,7 @@ impl ObjectRef {
             declaration: None,
             takes_constant_key: false,
             routing: Arc::default(),
+            histories: Arc::default(),
         })
     }
 }
@@ -162,6 +163,8 @@ pub struct ObjectName {
     pub(crate) takes_constant_key: bool,
     /// The sink's settings that add columns to the key. The lookup copies them too.
     pub(crate) routing: Arc<Routing>,
+    /// The setting that makes the target keep the history of a view.
+    pub(crate) histories: Arc<ViewSetting>,
 }
 
 impl ObjectName {

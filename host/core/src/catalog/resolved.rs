@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{CatalogError, Object, ObjectName, Routing, SINGLETON_KEY, Table};
+use super::{CatalogError, Object, ObjectName, Routing, SINGLETON_KEY, Table, ViewSetting};
 use crate::declared::DeclaredColumns;
 use crate::types::{CLOSED, Envelope, Frontier, View};
 
@@ -52,6 +52,8 @@ pub struct ResolvedObject {
     pub(super) takes_constant_key: bool,
     /// The sink's settings that add columns to the key.
     pub(super) routing: Arc<Routing>,
+    /// The setting that makes the target keep the history of a view.
+    pub(super) histories: Arc<ViewSetting>,
 }
 
 impl ResolvedObject {
@@ -69,6 +71,7 @@ impl ResolvedObject {
             declaration: None,
             takes_constant_key: false,
             routing: Arc::default(),
+            histories: Arc::default(),
         }
     }
 
@@ -109,6 +112,7 @@ impl ResolvedObject {
     pub(super) fn adapt_to(&mut self, name: &ObjectName) {
         self.takes_constant_key = name.takes_constant_key;
         self.routing.clone_from(&name.routing);
+        self.histories.clone_from(&name.histories);
         let Some(declaration) = &name.declaration else {
             return;
         };
@@ -244,7 +248,14 @@ impl ResolvedObject {
         let object = self.object.with_key_column(&key);
         let mut view = object.view(name, &key, envelope)?;
         self.routing.join(&mut view, &self.object);
+        view.keeps_history = self.keeps_history(Some(name));
         Ok(view)
+    }
+
+    /// Returns whether the target keeps the history of the view with this configured `name`.
+    pub fn keeps_history(&self, name: Option<&str>) -> bool {
+        let name = name.unwrap_or(&self.object.full_name[2]);
+        self.histories.of(name).is_some()
     }
 
     /// Returns the columns that choose the destination of the rows of the view named `view`.

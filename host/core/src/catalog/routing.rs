@@ -3,52 +3,20 @@
 //! A delete has only its key, and must find the destination too. With those columns in the key, a row
 //! that moves arrives as a delete for the old destination and a put for the new one.
 
-use std::collections::BTreeMap;
-
 use mz_sink_text::Template;
 use serde_json::Value;
 
-use super::{CatalogError, Object};
+use super::{CatalogError, Object, ViewSetting};
 use crate::checkpoint::ViewIdentity;
 use crate::declaration::DeclaredRouting;
 use crate::types::View;
 
 /// The settings of a sink that choose the destination of a row.
-#[derive(Clone, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Routing {
     templates: ViewSetting,
     /// `Some` if only the views that are stored as members of sets are routed.
     members: Option<ViewSetting>,
-}
-
-/// Omits the values of the settings.
-impl std::fmt::Debug for Routing {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Routing").finish_non_exhaustive()
-    }
-}
-
-/// The values of a string setting, by the name of their view. A value for all views has no name.
-#[derive(Clone, Default, PartialEq, Eq)]
-struct ViewSetting(BTreeMap<Option<String>, String>);
-
-impl ViewSetting {
-    /// Selects the values at `path`, in which the segment `{view}` stands for the name of any view.
-    fn select(settings: &Value, path: &str) -> Self {
-        let pointer = format!("/{path}");
-        let text = |parent: &Value, pointer: &str| Some(parent.pointer(pointer)?.as_str()?.into());
-        let Some((before, after)) = pointer.split_once("/{view}") else {
-            let value = text(settings, &pointer);
-            return Self(value.map(|value| (None, value)).into_iter().collect());
-        };
-        let views = settings.pointer(before).and_then(Value::as_object);
-        let entry = |(view, own): (&String, &Value)| Some((Some(view.clone()), text(own, after)?));
-        Self(views.into_iter().flatten().filter_map(entry).collect())
-    }
-
-    fn of(&self, view: &str) -> Option<&String> {
-        self.0.get(&Some(view.into())).or(self.0.get(&None))
-    }
 }
 
 impl Routing {

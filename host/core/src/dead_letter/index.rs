@@ -112,7 +112,7 @@ impl Series {
     }
 }
 
-/// Returns `None` for an ordinary rejected change, which is never superseded.
+/// Returns `None` for an ordinary rejected change or a version, which is never superseded.
 fn series(entry: &Entry) -> Option<Series> {
     let row = || Some(hash_row(&entry.sink_id, &entry.view, entry.text.as_ref()?));
     if entry.displaced {
@@ -121,6 +121,8 @@ fn series(entry: &Entry) -> Option<Series> {
         row().map(Series::WithheldRow)
     } else if entry.is_duplicated_key() {
         Some(Series::DuplicatedKey(digest(&entry.key)))
+    } else if entry.version {
+        None
     } else if entry.event {
         row().map(Series::Snapshot)
     } else {

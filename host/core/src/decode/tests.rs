@@ -63,6 +63,7 @@ pub(crate) fn view(types: [ColumnType; 2]) -> View {
         columns: vec![column("id", a, false), column("name", b, true)],
         key: vec![0],
         joined: 0,
+        keeps_history: false,
     }
 }
 

@@ -75,6 +75,7 @@ fn view(columns: &[(&str, ColumnType)]) -> View {
         columns: columns.iter().map(column).collect(),
         key: vec![0],
         joined: 0,
+        keeps_history: false,
     }
 }
 

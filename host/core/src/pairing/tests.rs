@@ -23,6 +23,7 @@ fn view(key: &[usize]) -> View {
         ],
         key: key.into(),
         joined: 0,
+        keeps_history: false,
     }
 }
 

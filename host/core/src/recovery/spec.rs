@@ -181,6 +181,7 @@ impl SinkSpec {
             name.declaration.clone_from(&schema.columns);
             name.takes_constant_key = schema.takes_constant_key();
             name.routing.clone_from(&schema.routing);
+            name.histories.clone_from(&schema.histories);
             Ok(name)
         };
         self.objects.iter().map(parse).collect()

@@ -259,7 +259,7 @@ pub struct Write {
     pub views: Arc<[View]>,
     /// The rows, grouped by view and in timestamp order within each view.
     pub segments: Vec<Segment>,
-    /// Whether to keep only the last change per key.
+    /// Whether to keep only the last change per key, in the views that [keep no history](View::keeps_history).
     pub net: bool,
     /// The views in `info.snapshot_of` whose snapshots must spare the rows of other writers, and so
     /// may delete only the keys in the ledger.

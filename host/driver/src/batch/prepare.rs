@@ -95,8 +95,8 @@ impl Prepare {
         let fits = write.segments.iter().map(|s| s.bytes).sum::<usize>() <= self.memory;
         for (view, index) in write.views.iter().zip(0..) {
             let segments: Vec<_> = write.segments.iter().filter(|s| s.view == index).collect();
-            if segments.iter().any(|segment| segment.id == STREAMED) {
-                // A streamed snapshot has each key only once, so it needs no netting.
+            // A streamed snapshot has each key only once, so it needs no netting.
+            if view.keeps_history || segments.iter().any(|segment| segment.id == STREAMED) {
                 netted.extend(segments.into_iter().map(Part::of));
                 continue;
             }

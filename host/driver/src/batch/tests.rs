@@ -70,6 +70,7 @@ fn reader(letters: Arc<RejectedIds>) -> BatchReader {
         }],
         key: vec![0],
         joined: 0,
+        keeps_history: false,
     };
     let write = Write {
         info: BatchInfo {

@@ -141,7 +141,9 @@ impl<S: Sink> Delivery<'_, S> {
             (RowOrigin::Command { .. }, _) => mode.is_leased(),
             (_, Some(ledger)) => ledger.may_have_attempts(self.write, view),
         };
-        may_have_attempts || (op == Op::Delete && checks_deletes)
+        // A history is never netted, so its delete can belong to a put of the same batch.
+        let is_netted = !self.write.views[view as usize].keeps_history;
+        may_have_attempts || (op == Op::Delete && checks_deletes && is_netted)
     }
 
     /// Whether a delete is withheld unless the ledger shows that the sink may have put its key.

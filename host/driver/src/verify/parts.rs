@@ -425,6 +425,7 @@ mod tests {
             columns: Vec::new(),
             key: Vec::new(),
             joined: 0,
+            keeps_history: false,
         };
         let form = Form::new(&view, Envelope::Diff, "[]").map_err(io::Error::other)?;
         let rejected = Rejections::new(&form, []);

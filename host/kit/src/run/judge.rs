@@ -417,6 +417,7 @@ mod tests {
             columns: ["k", "a", "b"].map(column).into(),
             key: vec![0],
             joined: 0,
+            keeps_history: false,
         };
         let form = Form::new(&view, Envelope::Upsert, "[]").expect("a form");
         let page = r#"[{"k":"1","a":"x","b":"y"},{"k":"1","a":"x","b":null}]"#;

@@ -97,6 +97,7 @@ fn lent(names: &[String], ty: ColumnType, values: Values, rows: usize) -> (State
         columns,
         key: vec![0],
         joined: 0,
+        keeps_history: false,
     };
     state.set_views(vec![RowWriter::new(&view, false)]);
     let handle = lend(&mut state, chunk, Refusals::default());

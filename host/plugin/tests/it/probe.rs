@@ -431,6 +431,7 @@ fn recorded() -> (View, Chunk) {
         columns,
         key: Vec::new(),
         joined: 0,
+        keeps_history: false,
     };
     let decoder = Decoder::new(&view, Envelope::Diff, &names).expect("a decoder");
     let mut chunk = Chunk::new(0, view.columns.iter().map(|c| &c.ty));

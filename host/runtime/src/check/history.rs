@@ -32,10 +32,11 @@ impl RetentionSupport {
 }
 
 /// Like [`fitness`], but also considers read transactions that hold back compaction, the
-/// refresh schedule, and whether the server supports `RETAIN HISTORY`.
+/// refresh schedule, and whether the server supports `RETAIN HISTORY`. `name` is the view's configured name.
 pub fn check_history(
     forecast: &Forecast<'_>,
     found: &ResolvedObject,
+    name: Option<&str>,
     support: RetentionSupport,
 ) -> Vec<Finding> {
     let Forecast { spec, config, .. } = *forecast;
@@ -55,7 +56,7 @@ pub fn check_history(
                     .append(", so the cluster computes it again for each resume and each slice");
             }
             ("retention", _) if found.resumable_for() < config.commit_lag() => {
-                *finding = short_retention(found, support, forecast);
+                *finding = short_retention(found, found.keeps_history(name), support, forecast);
             }
             _ => {}
         }
@@ -65,6 +66,7 @@ pub fn check_history(
 
 fn short_retention(
     found: &ResolvedObject,
+    keeps_history: bool,
     support: RetentionSupport,
     forecast: &Forecast<'_>,
 ) -> Finding {
@@ -125,7 +127,9 @@ fn short_retention(
         ));
     }
     remedy.push(text(retain));
-    if is_held && recovery == Recovery::Resync {
+    if keeps_history {
+        message += ". Each restart therefore leaves a gap in the history that the target keeps";
+    } else if is_held && recovery == Recovery::Resync {
         return Finding::ok("retention", &found.object.name(), message);
     }
     let starts = is_held || config.allow_short_retention || kept >= config.commit_lag();

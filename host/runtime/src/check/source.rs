@@ -90,7 +90,12 @@ pub(super) async fn check(
             let probe = statements::probe_retention(&found.named()[0].full_name);
             support = RetentionSupport::from_probe(&source.run(&probe).await);
         }
-        report.extend(check_history(&forecast, &found, support))?;
+        report.extend(check_history(
+            &forecast,
+            &found,
+            configured.name.as_deref(),
+            support,
+        ))?;
         let relies_on_key = spec.relies_on_key(session, configured);
         if relies_on_key {
             // An error from `prove_keys` matters only if no key is configured, because a configured

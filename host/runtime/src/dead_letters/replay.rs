@@ -95,7 +95,7 @@ pub async fn replay_into(
         (deployment.config.buffer.memory as usize).max(MIN_PART_BYTES)
     };
     let needs_only_keys = session.envelope == Envelope::Upsert && !sends_events;
-    let cost: fn(usize) -> usize = if needs_only_keys {
+    let cost: fn(usize) -> usize = if needs_only_keys && !selected.has_versions {
         |_| MEMORY_PER_KEY
     } else {
         |length| length * MEMORY_PER_BYTE
@@ -106,10 +106,11 @@ pub async fn replay_into(
         for part in &parts {
             let mut entries = Entries::default();
             for letter in selected.read(part) {
-                if needs_only_keys {
-                    entries.push_key(letter?);
+                let letter = letter?;
+                if needs_only_keys && !letter.version {
+                    entries.push_key(letter);
                 } else {
-                    entries.letters.push(letter?);
+                    entries.letters.push(letter);
                 }
             }
             replay_part(deployment, entries, options, sends_events, &mut tally).await?;

@@ -29,6 +29,8 @@ pub struct Location {
 pub struct Selected {
     lines: SpooledTempFile,
     locations: Vec<Location>,
+    /// Whether any dead letter is [a version](Entry::version).
+    pub(super) has_versions: bool,
 }
 
 impl Default for Selected {
@@ -36,6 +38,7 @@ impl Default for Selected {
         Self {
             lines: SpooledTempFile::new(MEMORY_BYTES),
             locations: Vec::new(),
+            has_versions: false,
         }
     }
 }
@@ -48,6 +51,7 @@ impl Selected {
     pub fn push(&mut self, letter: &Entry) -> Result<(), Failure> {
         let offset = self.lines.seek(SeekFrom::End(0)).map_err(failure)?;
         (self.lines.write_all(letter.line.as_bytes())).map_err(failure)?;
+        self.has_versions |= letter.version;
         self.locations.push(Location {
             position: letter.position,
             key: digest(&letter.key) as u64,

@@ -184,6 +184,7 @@ pub fn view(name: &str, columns: &str, key: &[&str]) -> core::View {
         name: name.into(),
         key: key.iter().map(position).collect(),
         joined: 0,
+        keeps_history: false,
         columns,
     }
 }

@@ -54,6 +54,7 @@ impl Script {
             columns: columns.into(),
             key: vec![0],
             joined: 0,
+            keeps_history: false,
         };
         let mut out = Context::default();
         let mut script = Self {

@@ -28,6 +28,7 @@ fn planner(sql_type: &str, key: &[usize], guarantee: Guarantee) -> Option<RangeP
         columns: columns.into(),
         key: key.into(),
         joined: 0,
+        keeps_history: false,
     };
     let mut config = SessionConfig::new("s".into(), "d".into(), vec![], Envelope::Upsert);
     config.guarantee = guarantee;

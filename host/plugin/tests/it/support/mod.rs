@@ -252,6 +252,7 @@ pub fn view() -> View {
         }],
         key: vec![0],
         joined: 0,
+        keeps_history: false,
     }
 }
 
