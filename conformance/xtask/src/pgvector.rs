@@ -46,6 +46,7 @@ pub fn test() -> Result<Option<&'static str>> {
         "postgresql_18",
         "foreign_keys::",
         "drift::",
+        "histories::",
         "scram_works",
     ]);
     process::run(command.env("PATH", std::env::join_paths(folders)?)).map(|()| None)

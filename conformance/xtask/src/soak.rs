@@ -56,7 +56,7 @@ pub fn test(share: &share::Share) -> Result<()> {
         command.envs(share.is_full.then_some(("E2E_FULL", "1")));
         process::run(command.args(arguments))
     };
-    for target in ["sim", "postgres", "webhook", "resync"] {
+    for target in ["sim", "postgres", "history", "webhook", "resync"] {
         soak(&[target, "--cycles", share.soak_cycles])?;
     }
     soak(&["redis", "--cycles", "20"])?;

@@ -4,7 +4,6 @@ mod on_server;
 
 use mz_sink_guest::postgres::Refusal;
 
-use crate::changes::Change;
 use crate::work::Stop;
 pub(crate) use on_server::{Bisector, Cause};
 
@@ -21,17 +20,17 @@ struct Cursor {
 }
 
 impl Cursor {
-    fn new(rows: &[Change]) -> Self {
+    fn new<R>(rows: &[R]) -> Self {
         let size = rows.len();
         Self { done: 0, size }
     }
 
-    fn part(self, rows: &[Change]) -> &[Change] {
+    fn part<R>(self, rows: &[R]) -> &[R] {
         &rows[self.done..rows.len().min(self.done + self.size)]
     }
 
     /// Takes the outcome of the attempt at `part`. Returns its row if that has failed alone.
-    fn advance(&mut self, part: &[Change], outcome: Option<Refusal>) -> Option<(Change, Refusal)> {
+    fn advance<R: Copy>(&mut self, part: &[R], outcome: Option<Refusal>) -> Option<(R, Refusal)> {
         match (outcome, part) {
             (None, _) => {
                 self.done += part.len();
@@ -48,11 +47,11 @@ impl Cursor {
 }
 
 /// Calls `attempt` for consecutive parts of `rows`, and `refused` for each row that fails alone.
-pub(crate) fn bisect<W>(
+pub(crate) fn bisect<W, R: Copy>(
     work: &mut W,
-    rows: &[Change],
-    mut attempt: impl FnMut(&mut W, &[Change]) -> Result<Option<Refusal>, Stop>,
-    mut refused: impl FnMut(Change, Refusal) -> Result<(), Stop>,
+    rows: &[R],
+    mut attempt: impl FnMut(&mut W, &[R]) -> Result<Option<Refusal>, Stop>,
+    mut refused: impl FnMut(R, Refusal) -> Result<(), Stop>,
 ) -> Result<(), Stop> {
     let mut cursor = Cursor::new(rows);
     while cursor.done < rows.len() {

@@ -24,6 +24,7 @@ use crate::config::{OnViolation, Settings};
 use crate::culprit::RowKey;
 use crate::deferred::Deferred;
 use crate::deletes::{Blocked, Deletes};
+use crate::history::HistoryWriter;
 use crate::key_set::KeySet;
 use crate::pull::CHUNK_BYTES;
 use crate::rejected::{reject, with_stale_note};
@@ -34,7 +35,7 @@ use crate::work::{Stop, Work};
 use crate::{refusal, validate};
 
 /// The category of rows that the database refuses.
-const REFUSED: &str = "refused-by-database";
+pub(crate) const REFUSED: &str = "refused-by-database";
 
 /// A stale row keeps its unique value, which can make one more row stale in each transaction. After
 /// this many restarts, rows that could become stale release nothing, and all that collide are
@@ -69,6 +70,7 @@ pub(crate) fn write<T: Transaction, B: Batch>(
         };
         let blocked = attempt.write()?;
         if !attempt.must_restart {
+            attempt.write_histories()?;
             blocked.reject(attempt.batch, tables)?;
             return Ok((attempt.work, blocked));
         }
@@ -149,6 +151,19 @@ impl<T: Transaction, B: Batch> Attempt<'_, T, B> {
         Ok(blocked)
     }
 
+    /// Writes the histories, which the other passes leave out. Versions never need each other's values.
+    fn write_histories(&mut self) -> Result<(), Stop> {
+        if self.tables.iter().all(|table| table.history.is_none()) {
+            return Ok(());
+        }
+        let mut histories = HistoryWriter::new(self.tables, self.config, true);
+        self.batch.rewind();
+        while let Some(chunk) = self.batch.next(CHUNK_BYTES)? {
+            histories.write(&mut self.work, self.batch, &chunk)?;
+        }
+        histories.finish(&mut self.work, self.batch)
+    }
+
     /// Rejects the rows with which a deferred unique constraint would fail the commit.
     fn reject_deferred(&mut self) -> Result<(), Stop> {
         let known = self.history.refused.len();
@@ -191,6 +206,9 @@ impl<T: Transaction, B: Batch> Attempt<'_, T, B> {
         let mut snapshots = BTreeMap::new();
         for view in info.snapshot_of.iter().map(|view| *view as usize) {
             let table = &self.tables[view];
+            if table.history.is_some() {
+                continue;
+            }
             if snapshot::is_empty(&mut self.work, table, is_first)? {
                 self.empty.insert(view);
             } else if !self.batch.is_resync(view) {
@@ -207,7 +225,7 @@ impl<T: Transaction, B: Batch> Attempt<'_, T, B> {
             let table = &self.tables[chunk.view()];
             self.work.changed.insert(view, 0);
             // Counted rows are counted down when they are written.
-            if table.is_counted || self.empty.contains(&view) {
+            if table.is_counted || table.history.is_some() || self.empty.contains(&view) {
                 continue;
             }
             let changes = self.changes(&chunk)?;
@@ -311,6 +329,9 @@ impl<T: Transaction, B: Batch> Attempt<'_, T, B> {
         self.batch.rewind();
         while let Some(chunk) = self.batch.next(CHUNK_BYTES)? {
             let table = &self.tables[chunk.view()];
+            if table.history.is_some() {
+                continue;
+            }
             let mut changes = self.changes(&chunk)?;
             if let Some(only) = only {
                 (changes.puts).retain(|put| only.contains(&chunk.position(put.row)));

@@ -129,7 +129,7 @@ impl Changes {
                 self.refused.extend((count > 0).then_some(bad));
                 continue;
             }
-            let id = digest(chunk, row);
+            let id = digest(chunk.columns(), row);
             let at = *known.entry(id).or_insert(sums.len());
             match sums.get_mut(at) {
                 Some(sum) => sum.count = sum.count.saturating_add(count),
@@ -150,17 +150,17 @@ impl Changes {
 pub(crate) fn equal_puts(chunk: &Chunk, rows: Range<usize>) -> HashMap<u128, Vec<Change>> {
     let mut puts: HashMap<_, Vec<_>> = HashMap::new();
     for row in rows.filter(|row| chunk.op(*row) == Op::Put) {
-        let id = digest(chunk, row);
+        let id = digest(chunk.columns(), row);
         let count = i64::try_from(chunk.count(row)).unwrap_or(i64::MAX);
         puts.entry(id).or_default().push(Change { row, count, id });
     }
     puts
 }
 
-/// A digest of all values of a row. It is stored, so it must stay the same in later versions.
-fn digest(chunk: &Chunk, row: usize) -> u128 {
+/// A digest of some values of a row. It is stored, so it must stay the same in later versions.
+pub(crate) fn digest<'a>(columns: impl IntoIterator<Item = &'a ColumnData>, row: usize) -> u128 {
     let mut hasher = Sha256::new();
-    for column in chunk.columns() {
+    for column in columns {
         let Some(value) = column.get(row) else {
             hasher.update([0]);
             continue;

@@ -36,6 +36,7 @@ const STORED_SETTINGS: [&str; 8] = [
 #[schemars(extend("mz:stored-settings" = STORED_SETTINGS))]
 #[schemars(extend("mz:embeddings" = "transforms", "mz:prepares-repairs" = true))]
 #[schemars(extend("mz:keeps-deleted-rows" = "soft_delete_column"))]
+#[schemars(extend("mz:history" = "tables/{view}/history"))]
 #[schemars(extend("mz:optional-capabilities" = ["http"]))]
 #[non_exhaustive]
 pub struct Settings {
@@ -102,6 +103,18 @@ pub struct TableSettings {
     /// column in the view: `{ embedding = "vector(384)" }`.
     #[serde(default)]
     pub types: BTreeMap<String, String>,
+    /// Makes the table keep every version of a row, instead of the current one.
+    pub history: Option<History>,
+}
+
+/// How a table keeps the versions of its rows.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum History {
+    /// A row for each version, with `valid_from` and `valid_to`.
+    Scd2,
+    /// A row for each change, with `mz_op` and `mz_time`.
+    Log,
 }
 
 /// What to do at the first start with a table that has rows or belongs to another sink.

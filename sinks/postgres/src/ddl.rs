@@ -45,7 +45,8 @@ impl Planner<'_> {
         if self.relation.exists() {
             self.rename_columns();
             self.rename_key();
-            let changes_key = self.changes_key();
+            // A history never gets another key, and its check refuses the planned table.
+            let changes_key = self.table.history.is_none() && self.changes_key();
             if changes_key {
                 self.drop_key()?;
             }
@@ -143,6 +144,10 @@ impl Planner<'_> {
     /// The removed columns that stay and can be assigned. Fails if clearing one would reach into
     /// another table.
     fn columns_to_clear(&self) -> Result<Vec<String>> {
+        // A version had its values for as long as the view had the column.
+        if self.table.history.is_some() {
+            return Ok(Vec::new());
+        }
         let mut names = Vec::from_iter(self.removed().into_iter().map(|(name, _)| name));
         names.retain(|name| {
             let column = self.relation.column(name);
@@ -190,7 +195,9 @@ impl Planner<'_> {
 
     fn remove_columns(&mut self) {
         for (name, _) in self.removed() {
-            if self.config.on_removed_column == OnRemovedColumn::Drop {
+            if self.config.on_removed_column == OnRemovedColumn::Drop
+                && self.table.history.is_none()
+            {
                 self.alter(&format!("DROP COLUMN {}", quoted(&name)));
                 self.relation.columns.retain(|column| column.name != name);
                 self.forget_indexes(|index| index.columns.contains(&name));
@@ -209,8 +216,10 @@ impl Planner<'_> {
 
     fn add_columns(&mut self) {
         for column in self.model.columns.clone() {
-            // The column for soft deletes is added earlier, together with its mark.
-            let is_due = !self.table.marks_deletes_in(&column.name);
+            // The column for soft deletes is added earlier, together with its mark. No table becomes
+            // a history.
+            let is_due = !self.table.marks_deletes_in(&column.name)
+                && !self.table.is_history_column(&column.name);
             if is_due && self.relation.column(&column.name).is_none() {
                 let name = quoted(&column.name);
                 self.alter(&format!("ADD COLUMN {name} {}", column.full_type));
@@ -304,7 +313,7 @@ impl Planner<'_> {
             let is_exact = format!("{name}::text::{to}::text = {name}::text");
             (format!("{name}::text::{to}"), is_exact)
         };
-        if self.table.soft_delete.is_some() {
+        if self.table.soft_delete.is_some() || self.table.history.is_some() {
             self.require_exact_cast(old, to, &is_exact)?;
             return Ok(cast);
         }
@@ -322,7 +331,7 @@ impl Planner<'_> {
     }
 
     /// Stops unless every value `is_exact` in the type `to`. No snapshot restores the values of a row that
-    /// is marked as deleted, or that this snapshot marks.
+    /// is marked as deleted, that this snapshot marks, or that is a closed version.
     fn require_exact_cast(&self, old: &Column, to: &str, is_exact: &str) -> Result {
         let table = &self.table.sql;
         let name = quoted(&old.name);
@@ -345,7 +354,7 @@ impl Planner<'_> {
         };
         let message = format!(
             "the column {current} of the table {table} has values that its new type {to} cannot \
-             hold. With soft deletes, a row that has left the view would lose its value for good"
+             hold. A row that has left the view would lose its value for good"
         );
         Err(Error::permanent("marked-rows", message)
             .advise(format!("Correct such values, or to keep {remedy}")))

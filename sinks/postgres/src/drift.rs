@@ -197,6 +197,7 @@ impl<H: Host> TableSink<H> {
 fn has_lost_data(table: &Table, old: &Relation, new: &Relation) -> bool {
     let is_written = |column: &&Column| {
         table.writes(&column.name)
+            || table.is_history_column(&column.name)
             || table.marks_deletes_in(&column.name) && old.marks_deletes_in(column)
     };
     let mut written = old.columns.iter().filter(is_written);

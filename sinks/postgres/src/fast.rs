@@ -8,7 +8,9 @@ use mz_sink_guest::postgres::Transaction;
 use mz_sink_guest::{Batch, Chunk, Error};
 
 use crate::bulk::BulkWriter;
+use crate::config::Settings;
 use crate::deletes::{Blocked, Deletes};
+use crate::history::HistoryWriter;
 use crate::pull::{Unwritten, pull};
 use crate::rejected::reject;
 use crate::snapshot::{self, Sweep};
@@ -22,17 +24,21 @@ pub(crate) fn write<T: Transaction, B: Batch>(
     work: &mut Work<T>,
     tables: &[Table],
     batch: &mut B,
+    config: &Settings,
     is_bulk: bool,
 ) -> Result<Blocked, Stop> {
     let mut deletes = Deletes::new(tables);
+    let mut histories = HistoryWriter::new(tables, config, false);
     let info = batch.info();
     let mut replaced: BTreeSet<usize> =
         info.snapshot_of.iter().map(|view| *view as usize).collect();
-    // Tables are altered last, so that no lock blocks readers while rows arrive.
+    replaced.retain(|view| tables[*view].history.is_none());
+    // Tables are altered last, so that no lock blocks readers while rows arrive. A history needs its new
+    // columns to compare those rows.
     let mut altered = BTreeMap::new();
     for (view, table) in tables.iter().enumerate() {
         match &table.ddl {
-            Some(ddl) if ddl.lock.is_some() => {
+            Some(ddl) if ddl.lock.is_some() && table.history.is_none() => {
                 let staged = Staging::create(work, table, view)?;
                 altered.insert(view, (ddl, staged, Sweep::new(batch, table, view)));
                 replaced.remove(&view);
@@ -46,6 +52,10 @@ pub(crate) fn write<T: Transaction, B: Batch>(
         let view = chunk.view();
         let table = &tables[view];
         work.changed.entry(view).or_default();
+        if histories.write(work, batch, &chunk)? {
+            next = pull(batch)?;
+            continue;
+        }
         if let Some((_, staged, sweep)) = altered.get_mut(&view) {
             if start > 0 {
                 let message = "the snapshot of a changed view has several timestamps";
@@ -75,6 +85,7 @@ pub(crate) fn write<T: Transaction, B: Batch>(
         work.count_puts(view, changes.puts.len());
         next = pull(batch)?;
     }
+    histories.finish(work, batch)?;
     for view in replaced {
         replace(work, &mut deletes, batch, tables, view, None)?;
     }

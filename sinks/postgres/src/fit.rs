@@ -9,20 +9,22 @@ use crate::conversion::Conversion;
 use crate::deferred::Deferred;
 use crate::finding::{Finding, Severity};
 use crate::form::Form;
+use crate::history;
 use crate::mark;
 use crate::names::quoted;
 use crate::null_key::drop_not_null;
 use crate::room::Room;
 use crate::table::{Column, Source, Table};
 pub(crate) use key::is_key;
-use key::{check_key, partitioned_by_others};
+use key::{check_key, check_key_types, partitioned_by_others};
 
 /// The constant column that the host adds as the key of a view with at most one row.
 const SINGLETON_KEY: &str = "mz_singleton";
 
-/// Whether the application may have rows of its own in a table. Only the sink can write counted rows.
+/// Whether the application may have rows of its own in a table. Only the sink can write counted rows
+/// or versions.
 pub(crate) fn is_shared(table: &Table, found: &Relation) -> bool {
-    found.exists() && mark::creator(found).is_none() && !table.is_counted
+    found.exists() && mark::creator(found).is_none() && !table.is_counted && table.history.is_none()
 }
 
 /// Returns all errors of a table, and notes what its columns and constraints mean for writes.
@@ -31,6 +33,9 @@ pub(crate) fn check(table: &mut Table, view: &View, found: &Relation) -> Vec<Fin
     let mut findings = check_relation(&table.sql, found, &remedy);
     if !matches!(found.kind, 'r' | 'p') {
         return findings;
+    }
+    if let Some(other_kind) = history::fit::check_kind(table, found) {
+        return vec![other_kind];
     }
     table.is_shared = is_shared(table, found);
     if found.is_inherited {
@@ -47,7 +52,10 @@ pub(crate) fn check(table: &mut Table, view: &View, found: &Relation) -> Vec<Fin
     let missing = missing_columns(table, view, found);
     let has_all_columns = missing.is_none();
     findings.extend(missing.map(|finding| finding.with_severity(Severity::MissingColumns)));
-    if has_key_columns(table, found) {
+    if let Some(kind) = table.history {
+        findings.extend(check_key_types(table, found).err());
+        findings.extend(history::fit::check(table, kind, found));
+    } else if has_key_columns(table, found) {
         findings.extend(check_key(table, found).err());
     }
     let triggers = found
@@ -66,6 +74,10 @@ pub(crate) fn check(table: &mut Table, view: &View, found: &Relation) -> Vec<Fin
     for extra in &extras {
         findings.extend(check_extra(table, found, extra, has_all_columns));
     }
+    table.has_triggers = !found.triggers.is_empty();
+    if table.history.is_some() {
+        return findings;
+    }
     // An upsert proposes every row as an insert. That is the fastest way, and equivalent to an update
     // unless a trigger sees the proposal, or the proposal has a side effect or fails a constraint.
     let has_effect = |extra: &&catalog::Column| extra.has_dynamic_default || extra.ty.is_domain;
@@ -77,7 +89,6 @@ pub(crate) fn check(table: &mut Table, view: &View, found: &Relation) -> Vec<Fin
             || (extra.is_generated && (extra.is_checked || has_other_values))
             || (extra.is_checked && !extra.has_default)
     };
-    table.has_triggers = !found.triggers.is_empty();
     table.updates_first = !table.insert_triggers.is_empty()
         || extras.iter().any(has_effect)
         || extras.iter().any(may_refuse);
@@ -108,7 +119,8 @@ pub(crate) fn warnings(table: &Table, found: &Relation) -> Vec<Finding> {
         ))
         .advise("replace the rule by a trigger")
     }));
-    let delete_rules = if table.soft_delete.is_none() {
+    warnings.extend(history::fit::unindexed(table, found));
+    let delete_rules = if table.soft_delete.is_none() && table.history.is_none() {
         &found.delete_rules[..]
     } else {
         &[]
@@ -157,7 +169,9 @@ pub(crate) fn warnings(table: &Table, found: &Relation) -> Vec<Finding> {
 /// The columns that the sink does not write.
 fn extras<'a>(table: &Table, found: &'a Relation) -> Vec<&'a catalog::Column> {
     let is_extra = |there: &&catalog::Column| {
-        !table.marks_deletes_in(&there.name) && !table.writes(&there.name)
+        !table.marks_deletes_in(&there.name)
+            && !table.is_history_column(&there.name)
+            && !table.writes(&there.name)
     };
     Vec::from_iter(found.columns.iter().filter(is_extra))
 }
@@ -194,7 +208,7 @@ fn missing_columns(table: &Table, view: &View, found: &Relation) -> Option<Findi
         return Some(finding);
     }
     let mut actions = actions.join(", ");
-    if !has_key_columns(table, found) {
+    if !has_key_columns(table, found) && table.history.is_none() {
         let own_key = if has_constant_key {
             lacks_constant_key(table, view, found, &actions)
         } else {

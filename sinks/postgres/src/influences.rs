@@ -6,6 +6,7 @@ use mz_sink_guest::{Page, Result};
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
+use crate::config::History;
 use crate::names::literal;
 use crate::read_back::FORMATS;
 use crate::sink::{Host, TableSink};
@@ -44,7 +45,7 @@ impl<H: Host> TableSink<H> {
         if self.has_foreign_parent(found) {
             influences.insert("cascades".into(), true.into());
         }
-        if found.kind == 'p' && !table.is_counted {
+        if found.kind == 'p' && !table.is_counted && table.history != Some(History::Scd2) {
             influences.insert("partitions".into(), true.into());
         }
         influences
@@ -62,7 +63,14 @@ impl<H: Host> TableSink<H> {
             .param(counts_default.to_string());
         let mut outcomes = transaction.run_all(vec![Statement::new(FORMATS), covered])?;
         let covered = outcomes.pop().unwrap_or_default();
-        let is_covered = covered.text().unwrap_or("true");
+        let is_covered = if table.history.is_some() {
+            // A log that has lost a partition may have lost all changes of a key.
+            let rows = &table.own_rows;
+            let same_key = table.same_key_as_t("l");
+            &format!("{counts_default} OR EXISTS (SELECT FROM {rows} AS l WHERE {same_key})")
+        } else {
+            covered.text().unwrap_or("true")
+        };
 
         let columns = table.key.iter().map(|at| {
             let column = &table.columns[*at];

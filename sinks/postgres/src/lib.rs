@@ -10,6 +10,8 @@
 //!              ▼
 //!            careful ── the same in two passes, so that unique values can change places;
 //!                       finds the rows that the database refuses
+//!
+//!            both pass the rows of a history to history::write
 //! ```
 //!
 //! This crate must not depend on how it is run. It gets its capabilities as traits, and the same
@@ -39,6 +41,7 @@ mod fit;
 mod foreign_keys;
 mod form;
 mod former;
+mod history;
 mod influences;
 mod inspect;
 mod json;
@@ -75,7 +78,9 @@ mod trigger_source;
 mod validate;
 mod work;
 
-pub use config::{OnExisting, OnNul, OnRemovedColumn, OnViolation, Settings, TableSettings};
+pub use config::{
+    History, OnExisting, OnNul, OnRemovedColumn, OnViolation, Settings, TableSettings,
+};
 pub use mz_sink_guest::row_loss::OnRejectedSnapshot;
 pub use sink::{Host, TableSink};
 

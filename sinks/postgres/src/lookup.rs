@@ -68,14 +68,28 @@ impl Table {
     pub fn by_pattern(&self, chunk: &Chunk, rows: &[Change]) -> BTreeMap<NullPattern, Vec<Change>> {
         let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for change in rows {
-            let nulls = self.key_columns().enumerate().filter(|(_, column)| {
-                column.is_nullable_key
-                    && matches!(column.source, Source::View(at) if chunk.columns()[at].is_null(change.row))
-            });
-            let pattern = nulls.map(|(bit, _)| 1 << bit).sum();
+            let pattern = self.null_pattern(chunk, change.row);
             groups.entry(pattern).or_default().push(*change);
         }
         groups
+    }
+
+    /// The NULLs in the key of one row.
+    pub fn null_pattern(&self, chunk: &Chunk, row: usize) -> NullPattern {
+        let nulls = self.key_columns().enumerate().filter(|(_, column)| {
+            column.is_nullable_key
+                && matches!(column.source, Source::View(at) if chunk.columns()[at].is_null(row))
+        });
+        nulls.map(|(bit, _)| 1 << bit).sum()
+    }
+
+    /// The condition for keys with this pattern in a subquery that runs for each row `n`.
+    pub fn equals(&self, nulls: NullPattern) -> String {
+        let equal = self.key.iter().map(|at| match self.operands(*at) {
+            (operand, _) if self.is_null_in(nulls, *at) => format!("{operand} {IS_NULL}"),
+            (operand, value) => format!("{operand} = {value}"),
+        });
+        Vec::from_iter(equal).join(" AND ")
     }
 
     /// Whether the planner has a choice of index scans, so that [`Self::matches`] must pin one.

@@ -122,6 +122,10 @@ impl<H: Host> TableSink<H> {
     pub(crate) fn null_key(&self, view: usize) -> Option<NullKey> {
         let table = &self.tables[view];
         let found = &self.relations[view];
+        if table.history.is_some() {
+            let remedy = format!("drop its NOT NULL constraint, or {IN_VIEW}");
+            return Some(NullKey::Refused(remedy));
+        }
         let primary_key = primary_key_on_key(table, found);
         let is_own = mark::creator(found).is_some()
             && found.is_owned

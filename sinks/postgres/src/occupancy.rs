@@ -14,6 +14,7 @@ use mz_sink_guest::postgres::{Statement, Transaction};
 use mz_sink_guest::{Error, Info, Level, Result};
 
 use crate::catalog::{self, Files, Relation, Trigger};
+use crate::config::History;
 use crate::lookup::{RESTORE, by_key};
 use crate::sink::{Host, TableSink};
 use crate::table::Table;
@@ -67,7 +68,8 @@ pub(crate) enum Loss {
 #[derive(Default)]
 pub(crate) struct Condition {
     pub loss: Loss,
-    /// Whether a partition was removed since the last snapshot, and a default partition covers its keys.
+    /// Whether a partition was removed since the last snapshot, and the bounds of the others do not show
+    /// which keys it had: a default partition covers them, or the table is a log.
     pub is_pruned: bool,
 }
 
@@ -152,7 +154,8 @@ impl<H: Host> TableSink<H> {
         } else {
             Loss::None
         };
-        let is_pruned = lacks_partition && found.has_default_partition();
+        let is_pruned = lacks_partition
+            && (found.has_default_partition() || table.history == Some(History::Log));
         Ok(Condition { loss, is_pruned })
     }
 
@@ -293,7 +296,11 @@ impl Table {
             1
         };
         let table = &self.own_rows;
-        let live = format!("count(*) FILTER (WHERE true{})", self.and_is_live());
+        // Nothing but damage empties a history, so any version counts.
+        let live = match self.history {
+            Some(_) => "count(*)".into(),
+            None => format!("count(*) FILTER (WHERE true{})", self.and_is_live()),
+        };
         let count = |order: &str| {
             format!(
                 "(SELECT CASE WHEN {live} > 0 OR count(*) < {limit} THEN {live} END \

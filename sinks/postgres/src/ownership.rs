@@ -102,6 +102,7 @@ impl<H: Host> TableSink<H> {
             .filter(|column| !column.is_generated && mark::written_type(column).is_none())
             .filter(|column| !found.marks_deletes_in(column))
             .map(|column| &column.name)
+            .filter(|name| found.history().is_none_or(|kind| !kind.has_column(name)))
             .filter(move |name| !is_written(name))
     }
 

@@ -7,6 +7,7 @@ use crate::catalog::{self, Relation};
 use crate::config::OnExisting;
 use crate::conversion::{self, Conversion};
 use crate::finding::{self, Finding, Severity};
+use crate::history::holes;
 use crate::sink::{Host, TableSink, new_tables, of_repeatable};
 use crate::table::{self, Table};
 use crate::{fit, foreign_keys, json, mark, names, refusal, snapshot};
@@ -27,6 +28,9 @@ impl<H: Host> TableSink<H> {
         let checkpoints = checkpoints.unwrap_or_else(Relation::absent);
         finding::first(self.checkpoint_findings(&checkpoints))?;
         self.checkpoint.has_occupancy = checkpoints.column("recorded_at").is_some();
+        if tables.iter().any(|table| table.history.is_some()) {
+            self.prepare_holes()?;
+        }
         let stored = self.checkpoint()?;
         let former = StoredView::all(stored.as_deref());
         match table::check_settings(&self.config, &self.views) {
@@ -60,6 +64,18 @@ impl<H: Host> TableSink<H> {
         self.find_recreated()?;
         self.last_commit = None;
         Ok(stored)
+    }
+
+    /// Creates or checks the table of the [holes] in histories.
+    fn prepare_holes(&self) -> Result {
+        let name = holes::table_name(&self.config);
+        let remedy = "set another `checkpoint_table` in [sink]";
+        names::check("the table for rejected versions", &name, remedy)?;
+        let Some(found) = self.look(&name)? else {
+            return self.create(&[holes::create(&self.config)]);
+        };
+        let sql = names::qualified(&self.config.schema, &name);
+        finding::first(fit::check_relation(&sql, &found, remedy))
     }
 
     pub(crate) fn checkpoint_findings(&self, found: &Relation) -> Vec<Finding> {

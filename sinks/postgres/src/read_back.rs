@@ -7,6 +7,7 @@ use mz_sink_guest::{ColumnType, Error, Page, ReadBack, ValueRef, text};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, json};
 
+use crate::config::History;
 use crate::conversion::Conversion;
 use crate::form::Form;
 use crate::influences::MissingRows;
@@ -126,7 +127,11 @@ impl<H: Host> TableSink<H> {
         // The column for soft deletes is added by the first write that needs it.
         let mut stored = self.relations[view].columns.iter();
         let has_marks = stored.any(|column| table.marks_deletes_in(&column.name));
-        let live = if has_marks { &table.and_is_live() } else { "" };
+        let live = if has_marks || table.history.is_some() {
+            &table.and_is_live()
+        } else {
+            ""
+        };
         if table.has_nullable_key() {
             let ranges = after.map_or(vec!["true".into()], |after| {
                 ranges_after(table, &after.key, &mut select.params)
@@ -290,6 +295,9 @@ impl<H: Host> TableSink<H> {
         }
         let mut members = String::from(if table.keeps_stale_rows {
             r#""mz:referenced":true,"#
+        } else if table.history == Some(History::Log) {
+            // The change before a rejected one is still the last of its key.
+            ""
         } else {
             r#""mz:rejected":"absent","#
         });

@@ -16,6 +16,17 @@ impl Table {
         chunk: &Chunk,
         rows: &[Change],
     ) -> Statement {
+        self.relation_with(columns, chunk, rows, [])
+    }
+
+    /// A [relation](Self::relation) with `more` columns, each given by its name, its type and its array.
+    pub fn relation_with<'a>(
+        &self,
+        columns: impl IntoIterator<Item = usize>,
+        chunk: &Chunk,
+        rows: &[Change],
+        more: impl IntoIterator<Item = (&'a str, &'a str, String)>,
+    ) -> Statement {
         let mut select = Vec::new();
         let mut params = Vec::new();
         for at in columns {
@@ -29,6 +40,10 @@ impl Table {
                 (ty.as_str(), String::new())
             };
             select.push(format!("unnest(${number}::{sent}[]){cast} AS c{at}"));
+        }
+        for (name, ty, values) in more {
+            params.push(Value::Text(values));
+            select.push(format!("unnest(${}::{ty}[]) AS {name}", params.len()));
         }
         // In FROM, the server would first copy each array into a tuple store.
         let sql = format!("(SELECT {}) AS n", select.join(", "));

@@ -4,6 +4,7 @@ use mz_sink_guest::postgres::{Statement, Transaction};
 use mz_sink_guest::{Error, Retire, StoredView};
 
 use crate::catalog::Relation;
+use crate::history::holes::Holes;
 use crate::names::qualified;
 use crate::sink::{Host, TableSink};
 use crate::{json, mark};
@@ -59,6 +60,10 @@ impl<H: Host> Retire for TableSink<H> {
             let remove = self.checkpoint.remove_soft_deletes(&table.name);
             transaction.run(Statement::new(remove))?;
         }
+        // The dead letters go with the sink, so nothing can fill a hole any more.
+        for table in self.tables.iter().filter(|table| table.history.is_some()) {
+            transaction.run(Holes::new(&self.config, &table.name).remove_all())?;
+        }
         if !tables.is_empty() {
             // All at once, because they can refer to each other.
             let names: Vec<_> = tables.iter().map(|table| table.sql.as_str()).collect();
@@ -112,6 +117,12 @@ impl<H: Host> TableSink<H> {
         Ok(candidates)
     }
 
+    fn has_versions(&self, name: &str, found: &Relation) -> Result<bool, Error> {
+        let table = qualified(&self.config.schema, name);
+        let has_rows = Statement::new(format!("SELECT EXISTS (SELECT FROM {table})"));
+        Ok(found.history().is_some() && self.holds(has_rows)?)
+    }
+
     fn reason_to_keep(
         &self,
         name: &str,
@@ -130,6 +141,10 @@ impl<H: Host> TableSink<H> {
             Some(_) if self.has_marked_rows(&qualified(&self.config.schema, name), found)? => Some(
                 "it has rows that are marked as deleted, and they exist nowhere else. Drop it yourself \
                  if you no longer need them",
+            ),
+            Some(_) if self.has_versions(name, found)? => Some(
+                "it is a history, whose versions exist nowhere else. Drop it yourself if you no longer \
+                 need them",
             ),
             Some(_) if has_user_columns => Some("it has columns that are not the sink's"),
             Some(_) if !found.is_owned => Some("the connection's role does not own it"),

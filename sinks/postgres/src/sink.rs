@@ -16,6 +16,7 @@ use crate::claim::Claim;
 use crate::config::{OnViolation, Settings};
 use crate::conversion::Conversion;
 use crate::deletes::Blocked;
+use crate::history::holes;
 use crate::names::{self, qualified};
 use crate::null_key::NullKey;
 use crate::occupancy::LastCommit;
@@ -348,7 +349,7 @@ impl<H: Host> TableSink<H> {
         let is_bulk =
             !self.avoids_bulk && info.snapshot_of.is_empty() && info.rows >= bulk::MIN_BATCH_ROWS;
         let mut work = self.begin(&info, expected, next, claims, removals)?;
-        let committed = fast::write(&mut work, &self.tables, batch, is_bulk)
+        let committed = fast::write(&mut work, &self.tables, batch, &self.config, is_bulk)
             .and_then(|blocked| self.commit(work, batch, &blocked, &info, next));
         match committed {
             Err(Stop::Refused(refusal)) if is_bulk && bulk::may_have_caused(&refusal) => {
@@ -510,7 +511,11 @@ pub(crate) fn new_tables(config: &Settings, views: &[View]) -> Result<Vec<Table>
     let tables = views.iter().map(|view| Table::new(config, view));
     let tables = tables.collect::<Result<Vec<_>>>()?;
     // Each view needs a table of its own.
+    let holes = holes::table_name(config);
     let mut names = BTreeSet::from([&config.checkpoint_table]);
+    if tables.iter().any(|table| table.history.is_some()) {
+        names.insert(&holes);
+    }
     if let Some(table) = tables.iter().find(|table| !names.insert(&table.name)) {
         let message = format!("the table {} is used twice", table.sql);
         return Err(Error::permanent("same-table", message).advise(format!(

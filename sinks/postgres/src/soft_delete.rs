@@ -107,8 +107,11 @@ impl Table {
         Some(assignments)
     }
 
-    /// The suffix that restricts a condition to a live row `t`. Empty without soft deletes.
+    /// The suffix that restricts a condition to a live row `t`. Empty if all rows are live.
     pub fn and_is_live(&self) -> String {
+        if let Some(kind) = self.history {
+            return format!(" AND {}", self.is_current_version(kind));
+        }
         match &self.soft_delete {
             Some(column) => format!(" AND t.{} IS NULL", column.sql),
             None => String::new(),

@@ -7,7 +7,7 @@ use mz_sink_guest::text::Type;
 use mz_sink_guest::{ColumnType, Error, View};
 
 use crate::catalog::{Reference, Relation};
-use crate::config::{OnExisting, OnNul, OnViolation, Settings};
+use crate::config::{History, OnExisting, OnNul, OnViolation, Settings};
 use crate::conversion::Conversion;
 use crate::deferred::Deferred;
 use crate::form::Form;
@@ -63,6 +63,8 @@ pub(crate) struct Table {
     pub is_shared: bool,
     /// Set if rows are marked instead of deleted. The column is not among `columns`.
     pub soft_delete: Option<SoftDelete>,
+    /// Set if the table keeps every version of a row. The columns for that are not among `columns`.
+    pub history: Option<History>,
     /// See [`OnNul::Replace`].
     pub replaces_nul: bool,
     pub on_existing: OnExisting,
@@ -132,7 +134,14 @@ impl Table {
     /// Names the table and the columns of a view.
     pub fn new(config: &Settings, view: &View) -> Result<Self, Error> {
         let mut own = config.table(&view.name);
-        let embedders = Embedder::of_view(&config.transforms, view)?;
+        let mut embedders = Embedder::of_view(&config.transforms, view)?;
+        let mut soft_delete = config.soft_delete_column.as_deref();
+        if own.history.is_some() {
+            History::check_view(view)?;
+            // These settings are for the sink's tables of current rows.
+            embedders.clear();
+            soft_delete = None;
+        }
         let of_view = view.columns.len();
         let view = &with_columns(view, &embedders)?;
         for Embedder { settings, .. } in &embedders {
@@ -173,8 +182,8 @@ impl Table {
             columns.push(Column::new(ROW_ID, Source::RowId, ColumnType::Uuid, None));
             columns.push(Column::new(COUNT, Source::Count, ColumnType::Int64, None));
         }
-        let soft_delete = config.soft_delete_column.as_deref();
-        let mut names = BTreeSet::from_iter(soft_delete);
+        let of_history = own.history.iter().flat_map(|kind| kind.columns());
+        let mut names = BTreeSet::from_iter(of_history.map(|(name, _)| *name).chain(soft_delete));
         if let Some(column) = columns.iter().find(|column| !names.insert(&column.name)) {
             let message = format!(
                 "the table for the view {:?} would have two columns named {:?}",
@@ -194,6 +203,7 @@ impl Table {
             key,
             is_counted,
             soft_delete: soft_delete.map(SoftDelete::new).transpose()?,
+            history: own.history,
             replaces_nul: config.on_nul == OnNul::Replace,
             on_existing: config.on_existing,
             on_violation: config.on_violation,
@@ -299,7 +309,11 @@ impl Table {
     /// The statements that create the table.
     pub fn create(&self) -> Vec<String> {
         let create = format!("CREATE TABLE {} {}", self.sql, self.definition());
-        Vec::from_iter([create].into_iter().chain(self.record_soft_delete()))
+        let more = self
+            .record_soft_delete()
+            .into_iter()
+            .chain(self.complete_history());
+        Vec::from_iter([create].into_iter().chain(more))
     }
 
     /// The columns and the primary key, in parentheses.
@@ -311,7 +325,10 @@ impl Table {
         if let Some(column) = &self.soft_delete {
             parts.push(format!("{} {}", column.sql, soft_delete::TYPE));
         }
-        parts.push(self.key_constraint("PRIMARY KEY"));
+        match self.history {
+            Some(kind) => parts.extend(self.history_definition(kind)),
+            None => parts.push(self.key_constraint("PRIMARY KEY")),
+        }
         format!("({})", parts.join(", "))
     }
 
@@ -352,7 +369,12 @@ impl Column {
     /// The column of a row `t`, for a comparison. A domain over an enum has no operators of its own, and
     /// an index serves only comparisons with its collation.
     pub fn operand(&self) -> String {
-        let mut operand = format!("t.{}", self.sql);
+        self.operand_of("t")
+    }
+
+    /// The [operand](Self::operand) of the row with another `alias`.
+    pub fn operand_of(&self, alias: &str) -> String {
+        let mut operand = format!("{alias}.{}", self.sql);
         if self.is_domain {
             operand = format!("{operand}::{}", self.sql_type);
         }

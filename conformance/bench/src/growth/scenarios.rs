@@ -40,6 +40,20 @@ pub const ALL: &[Scenario] = &[
         run: |site, rows| Box::pin(routed(site, rows)),
     },
     Scenario {
+        name: "scd2",
+        sinks: &[Sink::Postgres],
+        size: rows_or_events,
+        unit: "rows",
+        run: |site, rows| Box::pin(history(site, rows, "scd2")),
+    },
+    Scenario {
+        name: "log",
+        sinks: &[Sink::Postgres],
+        size: rows_or_events,
+        unit: "rows",
+        run: |site, rows| Box::pin(history(site, rows, "log")),
+    },
+    Scenario {
         name: "resync",
         sinks: Sink::ALL,
         size: rows_or_events,
@@ -150,6 +164,12 @@ async fn routed(site: &mut Site, rows: u64) -> Result<()> {
         Sink::OpenSearch => "sink.index = 'bench-{flag}'",
         _ => "sink.streams.bench = 'bench:{flag}'",
     })?;
+    delivery(site, rows).await
+}
+
+/// [`delivery`] to a history of this `kind`.
+async fn history(site: &mut Site, rows: u64, kind: &str) -> Result<()> {
+    site.configure(&format!("sink.tables.{TABLE}.history = '{kind}'"))?;
     delivery(site, rows).await
 }
 

@@ -28,6 +28,30 @@ pub async fn measure(arguments: &Arguments, target: &Target) -> anyhow::Result<(
     measure_with(arguments, target, Some(MANY_COMMITS)).await
 }
 
+/// Measures the same commits in both kinds of history, beside a table of current rows.
+pub async fn measure_histories(arguments: &Arguments, target: &Target) -> anyhow::Result<()> {
+    let program = &arguments.built.programs(&arguments.lineup)[0];
+    let kinds = ["scd2", "log"];
+    let histories = kinds.map(|kind| format!("tables.{TABLE}.history = '{kind}'"));
+    let settings = Vec::from_iter([String::new()].into_iter().chain(histories));
+    for setting in [None, Some(MANY_COMMITS)] {
+        let names = ["current rows"].into_iter().chain(kinds);
+        let mut contenders = Vec::from_iter(names.map(|name| Contender::new(name, None)));
+        for (round, is_counted) in arguments.lineup.rounds().enumerate() {
+            for at in rotated(contenders.len(), round) {
+                let changed = sink(arguments, program, target, setting, &settings[at]).await?;
+                contenders[at]
+                    .runs
+                    .extend(is_counted.then_some(changed.run));
+            }
+        }
+        let setting = setting.unwrap_or("default settings");
+        println!("\nwith {setting}; current rows should be at most twice as fast as a history");
+        print(contenders, arguments.commits * arguments.changes);
+    }
+    Ok(())
+}
+
 /// The peers repeat the commits of this build, with the same netted rows.
 async fn measure_with(
     arguments: &Arguments,
@@ -52,7 +76,10 @@ async fn measure_with(
         let mut sinks = BTreeMap::new();
         let mut expected = None;
         for at in rotated(programs.len(), round) {
-            sinks.insert(at, sink(arguments, &programs[at], target, setting).await?);
+            sinks.insert(
+                at,
+                sink(arguments, &programs[at], target, setting, "").await?,
+            );
             let digest = target.digest(TABLE).await?;
             ensure!(*expected.get_or_insert(digest.clone()) == digest, DIFFERENT);
         }
@@ -135,14 +162,16 @@ async fn sink(
     program: &Program,
     target: &Target,
     setting: Option<&str>,
+    own: &str,
 ) -> anyhow::Result<Changed> {
     let materialize = Server::start(Options::default()).await?;
     let mut source = Source::new(materialize.control())?;
     target.drop_tables().await?;
-    let mut sink = program.sink(
+    let mut sink = program.sink_with(
         &materialize.url(),
         &target.url(),
         setting.unwrap_or_default(),
+        own,
     )?;
     target.committed(&mut sink.process, 1).await?;
     target.note_frontiers().await?;

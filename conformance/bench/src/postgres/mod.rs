@@ -53,6 +53,9 @@ pub struct Arguments {
     /// Changed rows in each of them.
     #[arg(long, default_value_t = 1000)]
     changes: u64,
+    /// Measure only these commits in both kinds of history, beside a table of current rows.
+    #[arg(long)]
+    histories: bool,
     #[command(flatten)]
     lineup: Lineup,
     #[command(flatten)]
@@ -65,6 +68,9 @@ pub struct Arguments {
 /// Measures everything and prints it.
 pub async fn measure(arguments: &Arguments) -> anyhow::Result<()> {
     let target = Target::start().await?;
+    if arguments.histories {
+        return changes::measure_histories(arguments, &target).await;
+    }
     snapshot::measure(arguments, &target).await?;
     changes::measure(arguments, &target).await?;
     latency::measure(arguments, &target).await

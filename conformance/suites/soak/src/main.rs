@@ -14,6 +14,7 @@
 
 mod cycle;
 mod deployment;
+mod history;
 mod kubernetes;
 mod lifecycle;
 mod memory;
@@ -44,6 +45,8 @@ enum What {
     Sim(Options),
     /// Kill workers and servers of the PostgreSQL sink, and lose answers to COMMIT.
     Postgres(postgres::Options),
+    /// Compare history tables with their view at every timestamp, under kills, takeovers and gaps.
+    History(history::Options),
     /// Kill workers of the Redis sink, and flush its servers: one primary, then a cluster.
     Redis(redis::Options),
     /// Move rows between sets, streams, indices and message groups, under kills, takeovers, swaps and gaps.
@@ -91,6 +94,7 @@ async fn main() -> ExitCode {
     match Arguments::parse().what {
         What::Sim(options) => sim(&options).await,
         What::Postgres(options) => finish(postgres::run(&options).await),
+        What::History(options) => finish(history::run(&options).await),
         What::Redis(options) => finish(redis::run(&options).await),
         What::Routing(options) => finish(routing::run(&options).await),
         What::Serve(options) => finish(serve::run(&options).await),

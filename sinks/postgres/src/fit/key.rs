@@ -6,8 +6,8 @@ use crate::lookup::KeyIndex;
 use crate::names::quoted;
 use crate::table::{Column, Source, Table};
 
-/// Checks the constraint on the key, and notes how its index finds a row.
-pub(super) fn check_key(table: &mut Table, found: &Relation) -> Result<(), Finding> {
+/// Checks that different keys of the view differ in the table too.
+pub(super) fn check_key_types(table: &Table, found: &Relation) -> Result<(), Finding> {
     let is_interval = |key: &&Column| key.sql_type.trim_end_matches("[]") == "interval";
     if let Some(key) = table.key_columns().find(is_interval) {
         return Err(Finding::misfit(format!(
@@ -26,6 +26,12 @@ pub(super) fn check_key(table: &mut Table, found: &Relation) -> Result<(), Findi
         ))
         .advise("use a deterministic one, such as COLLATE \"C\""));
     }
+    Ok(())
+}
+
+/// Checks the constraint on the key, and notes how its index finds a row.
+pub(super) fn check_key(table: &mut Table, found: &Relation) -> Result<(), Finding> {
+    check_key_types(table, found)?;
     // ON CONFLICT uses every index on the key columns, whatever its collation.
     let mut indexes = found.indexes.iter();
     if let Some(index) = indexes.find(|index| is_key(table, index) && !index.is_exact) {

@@ -90,8 +90,8 @@ const FLUSH: &str = "SELECT pg_stat_force_next_flush()";
 
 /// What the server has read.
 #[derive(Debug, Clone, Copy)]
-struct Cost {
-    rows: usize,
+pub struct Cost {
+    pub rows: usize,
     scans: usize,
     blocks: usize,
 }
@@ -110,7 +110,7 @@ impl World {
     }
 
     /// The cost of committing each of these batches.
-    fn cost(&mut self, batches: &[Vec<String>]) -> Cost {
+    pub fn cost(&mut self, batches: &[Vec<String>]) -> Cost {
         let before = self.counters();
         for changes in batches {
             self.commit(&self.rows(changes), false).unwrap();

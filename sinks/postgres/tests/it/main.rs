@@ -12,6 +12,7 @@ mod drift;
 mod embeddings;
 mod foreign_keys;
 mod growth;
+mod histories;
 mod inspection;
 mod keys;
 mod lookups;

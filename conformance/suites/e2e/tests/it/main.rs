@@ -35,6 +35,7 @@ mod pipeline;
 mod policies;
 mod postgres;
 mod postgres_failures;
+mod postgres_histories;
 mod postgres_servers;
 mod postgres_sessions;
 mod postgres_shared;

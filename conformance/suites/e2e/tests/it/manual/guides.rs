@@ -77,6 +77,47 @@ async fn the_redis_guide_shows_what_its_five_lookups_return() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
+async fn the_history_guide_shows_what_its_queries_return() {
+    const URL: &str = "postgres://mz_sink@localhost/app";
+    let world = World::simulated(Default::default()).await.unwrap();
+    let database = postgres_server::database().await.unwrap();
+    let mut run = String::new();
+    let mut queries = 0;
+    for (language, block) in blocks(&read("sinks/postgres/HISTORY.md")) {
+        let block = block.replace(URL, &database.url());
+        match language {
+            "sql" => apply(&world, &block, "").await,
+            "sh" => {
+                run = format!(
+                    "{} --once",
+                    block.trim().trim_start_matches("mz-wasm-sink ")
+                );
+                succeed(&world, &run).await;
+            }
+            "toml" => command(&world, "run --once", &block).await,
+            _ => {
+                succeed(&world, &run).await;
+                let (query, shown) = block.trim_start_matches("app=> ").split_once('\n').unwrap();
+                let mut psql = std::process::Command::new(database.cluster().program("psql"));
+                let psql = psql.args(["--no-psqlrc", "-Pfooter=off", "-c", query, &database.url()]);
+                let found = String::from_utf8(psql.output().unwrap().stdout).unwrap();
+                let lines = |text: &str| {
+                    Vec::from_iter(
+                        text.trim_end()
+                            .lines()
+                            .map(|line| line.trim_end().to_owned()),
+                    )
+                };
+                assert_eq!(lines(&found), lines(shown));
+                queries += 1;
+            }
+        }
+    }
+    assert_eq!(queries, 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_opensearch_guide_shows_what_each_tenant_finds() {
     let world = World::simulated(Default::default()).await.unwrap();
     let server = opensearch_sim::Server::start(Default::default())
