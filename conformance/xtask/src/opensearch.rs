@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 
-use crate::{cargo_test, conda, guests, process};
+use crate::{cargo_test, conda, guests, process, soak};
 
 /// The folder and package of each version. Only full runs include those after the first.
 const VERSIONS: [(&str, &str); 2] = [
@@ -125,7 +125,9 @@ fn run_tests(url: Option<&str>) -> Result<()> {
         command.args(selected).envs(url.map(|url| (URL, url)));
         process::run(&mut command)?;
     }
-    Ok(())
+    let mut soak = soak::program(&[])?;
+    soak.args(["routing", "--only=opensearch", "--cycles=4"]);
+    process::run(soak.envs(url.map(|url| (URL, url))))
 }
 
 fn home(installed: &Path) -> PathBuf {

@@ -7,7 +7,7 @@ use std::process::Command;
 
 use anyhow::Result;
 
-use crate::{conda, process};
+use crate::{conda, process, soak};
 
 const PACKAGES: [&str; 3] = ["postgresql=18", "pgvector=0.8.1", "postgis=3.6"];
 
@@ -49,5 +49,9 @@ pub fn test() -> Result<Option<&'static str>> {
         "histories::",
         "scram_works",
     ]);
-    process::run(command.env("PATH", std::env::join_paths(folders)?)).map(|()| None)
+    let path = std::env::join_paths(folders)?;
+    process::run(command.env("PATH", &path))?;
+    let mut soak = soak::program(&["postgres"])?;
+    soak.args(["history", "--cycles=4"]).env("PATH", path);
+    process::run(&mut soak).map(|()| None)
 }

@@ -94,7 +94,7 @@ pub fn test(share: &share::Share) -> Result<()> {
 }
 
 /// Builds the soak program and everything that it starts, and returns its command.
-fn program(sinks: &[&str]) -> Result<Command> {
+pub fn program(sinks: &[&str]) -> Result<Command> {
     // No names would mean all of them.
     if !sinks.is_empty() {
         guests::run(

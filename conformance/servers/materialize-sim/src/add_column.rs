@@ -53,6 +53,7 @@ impl Session {
             filter: None,
             is_empty: false,
             reduce: None,
+            union: None,
             outputs: Outputs(
                 kept.map(|(at, column)| (Scalar::Column(at), column.oid))
                     .collect(),

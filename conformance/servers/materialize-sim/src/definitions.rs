@@ -94,6 +94,7 @@ impl Session {
                     plan_view(self.relation(&from)?, columns, filter, grouping)?;
                 (columns, None, Some(derivation))
             }
+            ViewQuery::Union(first, second) => return self.union(*first, *second),
         };
         Ok(Parts {
             kind: Kind::View,
@@ -104,6 +105,19 @@ impl Session {
             retention_ms: None,
             refresh: None,
         })
+    }
+
+    fn union(&self, first: ViewQuery, second: ViewQuery) -> Result<Parts, SqlError> {
+        let mut first = self.view(first)?;
+        let second = self.view(second)?;
+        let types = |parts: &Parts| Vec::from_iter(parts.columns.iter().map(|column| column.oid));
+        if types(&first) != types(&second) {
+            return Err(SqlError::unsupported("a UNION of different types"));
+        }
+        if let Some(derivation) = &mut first.derivation {
+            derivation.union = second.derivation.map(Box::new);
+        }
+        Ok(first)
     }
 
     /// Makes the object that a SUBSCRIBE to a query reads. It is like a view, but it is not in the

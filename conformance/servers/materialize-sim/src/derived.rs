@@ -22,6 +22,8 @@ pub(crate) struct Derivation {
     pub(crate) is_empty: bool,
     pub(crate) reduce: Option<Reduce>,
     pub(crate) outputs: Outputs,
+    /// Computes further rows from the same input, for `UNION ALL`.
+    pub(crate) union: Option<Box<Derivation>>,
 }
 
 impl Derivation {
@@ -71,6 +73,10 @@ impl Derivation {
             Some(reduce) => self.outputs.apply(&reduce.apply(changes)),
             None => self.outputs.apply(changes),
         };
+        if let Some(second) = &self.union {
+            updates.changes.extend(second.apply(input).changes);
+            updates.changes = consolidate(&updates.changes);
+        }
         updates.errors.extend(input.errors.iter().cloned());
         updates
     }
@@ -78,6 +84,7 @@ impl Derivation {
     /// The key of the grouping or of the input, if the view keeps all of its columns.
     pub(crate) fn key(&self) -> Option<Vec<usize>> {
         let key = match &self.reduce {
+            _ if self.union.is_some() => return None,
             Some(reduce) => reduce.key.clone(),
             None => self.input.key()?.into_iter().map(Scalar::Column).collect(),
         };
@@ -109,6 +116,8 @@ pub(crate) enum Scalar {
     ToText(usize, u32),
     /// The MD5 of the whole row.
     Digest(RecordFormat),
+    /// The NULL of this type.
+    Null(String),
     Number(i128),
     Binary(Operator, Box<Scalar>, Box<Scalar>),
 }
@@ -182,6 +191,7 @@ impl Scalar {
     /// Returns the value; `None` for NULL.
     fn integer(&self, row: &Row) -> Result<Option<i128>, String> {
         let (operator, left, right) = match self {
+            Self::Null(_) => return Ok(None),
             Self::Number(number) => return Ok(Some(*number)),
             Self::Column(at) => {
                 let number = row[*at].as_deref().map(str::parse);
@@ -228,6 +238,11 @@ impl Scalar {
                 column.name = name.unwrap_or(column.name);
                 return Ok(column);
             }
+            Self::Null(ty) => {
+                let name = name.as_deref().unwrap_or("?column?");
+                return Column::new(name, ty)
+                    .map_err(|_| SqlError::unsupported("a NULL of this type"));
+            }
             Self::Round(_) => {
                 let name = name.as_deref().unwrap_or("round");
                 return Ok(Column::exact(name, "double precision", FLOAT8, -1));
@@ -261,7 +276,7 @@ impl Scalar {
                 NUMERIC => Err(SqlError::unsupported("arithmetic of numerics")),
                 _ => Err(SqlError::unsupported("arithmetic of anything but integers")),
             },
-            Self::Round(_) | Self::ToText(..) | Self::Digest(_) => {
+            Self::Round(_) | Self::ToText(..) | Self::Digest(_) | Self::Null(_) => {
                 Err(SqlError::unsupported("arithmetic of anything but integers"))
             }
             Self::Binary(_, left, right) => {

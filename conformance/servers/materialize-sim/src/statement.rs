@@ -278,6 +278,8 @@ pub(crate) enum ViewQuery {
     },
     /// VALUES: a constant collection, with the names of its first columns.
     Values(Vec<Vec<Literal>>, Vec<String>),
+    /// `UNION ALL` of two queries of the same relation.
+    Union(Box<ViewQuery>, Box<ViewQuery>),
 }
 
 /// A clause that leaves one row for each value of some columns.
@@ -317,6 +319,8 @@ pub(crate) enum Expression {
     ToText(String),
     /// `md5(alias::text)`, the digest of the whole row.
     Digest(String),
+    /// `CAST(NULL AS type)`.
+    Null(String),
     Number(i128),
     Binary(Operator, Box<Expression>, Box<Expression>),
 }

@@ -52,7 +52,7 @@ impl Session {
                 let by_id = format!("[{} AS {}]", input.catalog_id(), name.join("."));
                 words.splice(start + 1..start + 2 * parts.len(), [by_id]);
             }
-            (ViewQuery::Object { .. } | ViewQuery::Values(..), _) => {}
+            (ViewQuery::Object { .. } | ViewQuery::Values(..) | ViewQuery::Union(..), _) => {}
         }
         Ok(words.join(" ") + ";")
     }

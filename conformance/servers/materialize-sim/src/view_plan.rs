@@ -78,6 +78,7 @@ pub(crate) fn plan_view(
         filter: filter.map(|filter| filter.bind(&input)).transpose()?,
         reduce: scope.group_by.or(distinct_on),
         outputs: Outputs(computed),
+        union: None,
         input,
     };
     Ok((columns, derivation))
@@ -160,6 +161,7 @@ impl Scope<'_> {
                 }
                 self.grouped(name, |at| Scalar::ToText(at, oid))?
             }
+            Expression::Null(ty) => Scalar::Null(ty.clone()),
             Expression::Number(number) => Scalar::Number(*number),
             Expression::Binary(operator, left, right) => Scalar::Binary(
                 *operator,

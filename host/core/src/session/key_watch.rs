@@ -24,6 +24,9 @@
 //! rows change at once, and in a snapshot, the lookup finds them. A snapshot also finds `b` above, which
 //! was sent before `a` displaced it, so each displacement is recorded too.
 //!
+//! If a column chooses the destination, all of this applies to each destination. Rows that share the
+//! view's own key in different destinations are all delivered, and their key gets a dead letter.
+//!
 //! The host does not remember across a restart which row it delivered. It always picks the row that
 //! sorts first by text, which depends only on the view, so that snapshots, resyncs and repeated
 //! events all agree. The subscription could compute that row too, but a minimum would keep every
@@ -156,9 +159,8 @@ impl KeyWatch {
     ) -> Self {
         let mut subscription = Connection::new(connection);
         let names = view.key_names();
-        let relation = object.relation(&names);
         let read = object.with_key_column(&names);
-        let statements = statements::subscribe_duplicated_texts(&relation, view, as_of);
+        let statements = statements::subscribe_duplicated_texts(object, view, as_of);
         subscription.subscribe(statements, cx);
 
         let in_object = |offset: usize| {
@@ -180,7 +182,7 @@ impl KeyWatch {
             subscription,
             watched_key: leading(),
             stream_key: if is_diff { in_object(DATA) } else { leading() },
-            duplicates: Duplicates::new(as_of),
+            duplicates: Duplicates::new(as_of, view.joined > 0),
             lookup: Lookup::new(connection + 1, object, view, in_object(0), memory_bytes),
             queried_at: 0,
             puts: (is_rounded && !is_diff).then(HashSet::new),
@@ -355,6 +357,9 @@ impl KeyWatch {
         is_ended: bool,
         cx: &mut Context,
     ) -> Option<Output> {
+        if let Some((time, key)) = self.duplicates.unrouted.pop() {
+            return Some(Output::Violation(time, key));
+        }
         if let Some(row) = self.lookup.pop_withheld() {
             return Some(self.withheld(&row, names));
         }

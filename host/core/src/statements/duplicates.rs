@@ -2,18 +2,23 @@
 //! rows.
 
 use super::{LiveSubscribe, identifier, identifiers, in_buckets, literal, subscribe_live};
+use crate::catalog::Object;
 use crate::duplicates::may_be_rounded;
 use crate::types::{Timestamp, View};
 
 /// Returns the statements that subscribe to the keys that occur in several rows of `relation`.
 pub fn subscribe_duplicates(relation: &str, key: &[String], as_of: Timestamp) -> [String; 2] {
-    subscribe_groups(relation, &identifiers(key, ", "), as_of)
+    let key = identifiers(key, ", ");
+    subscribe_to(&select_groups(&key, relation, &key), as_of)
 }
 
 /// Like [`subscribe_duplicates`], but keys with the same text form count as equal, as they do in a
 /// target.
+///
+/// If columns have [joined](View::joined) the key, each duplicate of the view's own key also appears with
+/// NULL in those columns. No row with such a key has a destination.
 pub(crate) fn subscribe_duplicated_texts(
-    relation: &str,
+    object: &Object,
     view: &View,
     as_of: Timestamp,
 ) -> [String; 2] {
@@ -22,13 +27,39 @@ pub(crate) fn subscribe_duplicated_texts(
         let cast = may_be_rounded(&column.ty).then_some("::text");
         identifier(&column.name) + cast.unwrap_or_default()
     };
-    let key: Vec<_> = view.key.iter().map(expression).collect();
-    subscribe_groups(relation, &key.join(", "), as_of)
+    let list = |columns: &[usize]| Vec::from_iter(columns.iter().map(expression)).join(", ");
+    let names = view.key_names();
+    let relation = object.relation(&names);
+    let key = list(&view.key);
+    let own_columns = view.key.len().saturating_sub(view.joined);
+    if view.joined == 0 {
+        return subscribe_to(&select_groups(&key, &relation, &key), as_of);
+    }
+    let own_key = list(&view.key[..own_columns]);
+    let mut conditions = Vec::new();
+    let mut values = own_key.clone();
+    for name in &names[own_columns..] {
+        conditions.push(format!("{} IS NOT NULL", identifier(name)));
+        let column = object
+            .columns
+            .iter()
+            .find(|(column, _)| column.name == *name);
+        let ty = column.map_or("text", |(_, ty)| ty);
+        values += &format!(", CAST(NULL AS {ty})");
+    }
+    let routed = format!("{relation} WHERE {}", conditions.join(" AND "));
+    let in_destinations = select_groups(&key, &routed, &key);
+    let in_view = select_groups(&values, &relation, &own_key);
+    subscribe_to(&format!("{in_destinations} UNION ALL {in_view}"), as_of)
 }
 
-fn subscribe_groups(relation: &str, key: &str, as_of: Timestamp) -> [String; 2] {
+fn select_groups(values: &str, from: &str, key: &str) -> String {
+    format!("SELECT {values} FROM {from} GROUP BY {key} HAVING count(*) > 1")
+}
+
+fn subscribe_to(query: &str, as_of: Timestamp) -> [String; 2] {
     subscribe_live(&LiveSubscribe {
-        of: format!("(SELECT {key} FROM {relation} GROUP BY {key} HAVING count(*) > 1)"),
+        of: format!("({query})"),
         key: &[],
         with_snapshot: true,
         as_of: Some(as_of),

@@ -121,7 +121,7 @@ pub(super) async fn check(
                         key(source, &object, &view, session).await
                     };
                     report.add(key)?;
-                    report.add(check::check_key(spec, &found, &view.key_names()))?;
+                    report.add(check::check_key(spec, &found, &view.own_key_names()))?;
                 }
                 report.extend(finding)?;
                 views.extend(declared_view(&found, view, session, spec, report)?);
@@ -165,7 +165,7 @@ async fn key(
 ) -> Finding {
     // The timeout is enforced here, because Materialize does not apply `statement_timeout` to
     // SELECT.
-    let sql = check::doubled_key(object, &view.key_names());
+    let sql = check::doubled_key(object, &view.own_key_names());
     let response = match tokio::time::timeout(SCAN_TIMEOUT, look_up::run(source, &sql)).await {
         Ok(response) => response.map_err(|error| error.in_relation(&object.sql_name()).to_string()),
         Err(_) => Err(abandon_query(source, session).await),

@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 
 use crate::deployment::{deployed, t};
 use crate::rows::view;
+use crate::server::RUNTIME;
 use crate::world::{Outcome, World, permanent};
 
 const KINDS: [&str; 2] = ["scd2", "log"];
@@ -254,7 +255,7 @@ fn no_schema_change_touches_a_closed_version() {
         let mut config = settings(kind);
         config["on_removed_column"] = "drop".into();
         let mut world = deployed(t("id integer, v text"), config, &["0 + 1|a", "0 + 2|b"]);
-        world.write(&["0 + 1|c"]).unwrap();
+        world.deploy(&["0 + 1|c", "0 + 2|b"]).unwrap();
         let all = "SELECT concat(id, v, w) FROM t ORDER BY 1";
         (world.swap(
             "id integer, v text, w integer",
@@ -387,12 +388,13 @@ fn a_version_is_closed_although_the_application_updates_it_meanwhile() {
     let mut world = history("scd2", &["0 + 1|a"]);
     world.run("ALTER TABLE t ADD note text");
     world.write(&["0 + 2|b"]).unwrap();
-    world.run("BEGIN; UPDATE t SET note = 'mine'");
-    let application = std::mem::replace(&mut world.admin, connect(&world));
+    let application = RUNTIME.block_on(world.database.connect()).unwrap();
+    let update = application.batch_execute("BEGIN; UPDATE t SET note = 'mine'");
+    RUNTIME.block_on(update).unwrap();
     std::thread::scope(|scope| {
         scope.spawn(|| {
             let is_blocking = "SELECT FROM pg_locks WHERE NOT granted AND pg_backend_pid() = ANY (pg_blocking_pids(pid))";
-            crate::server::RUNTIME.block_on(async {
+            RUNTIME.block_on(async {
                 while application.execute(is_blocking, &[]).await.unwrap() == 0 {}
                 application.batch_execute("COMMIT").await.unwrap();
             });
@@ -400,12 +402,6 @@ fn a_version_is_closed_although_the_application_updates_it_meanwhile() {
         world.write(&["0 - 1|NULL"]).unwrap();
     });
     assert_eq!(world.versions(), "1a 109?..120, 2b 110..");
-}
-
-fn connect(world: &World) -> tokio_postgres::Client {
-    crate::server::RUNTIME
-        .block_on(world.database.connect())
-        .unwrap()
 }
 
 /// `HISTORY_VERSIONS` sets the number of closed versions, for a run with millions of them.

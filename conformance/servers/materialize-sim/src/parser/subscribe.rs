@@ -120,7 +120,7 @@ impl Parser<'_> {
             let is_query = self
                 .peek()
                 .is_some_and(|token| words.contains(&&*token.text));
-            let query = self.query();
+            let query = self.query().and_then(|first| self.union(first));
             if is_query && (query.is_err() || !self.peek().is_some_and(|t| t.is_symbol(")"))) {
                 return Err(SqlError::unsupported("SUBSCRIBE to this query"));
             }

@@ -137,6 +137,22 @@ impl Parser<'_> {
         }
     }
 
+    /// Parses an optional `UNION ALL` after the `first` query.
+    pub(super) fn union(&mut self, first: ViewQuery) -> Parsed<ViewQuery> {
+        if !self.word("union all") {
+            return Ok(first);
+        }
+        let second = self.view_query()?;
+        let relation = |query: &ViewQuery| match query {
+            ViewQuery::Object { from, .. } => Some(format!("{from:?}")),
+            _ => None,
+        };
+        if relation(&first) != relation(&second) {
+            return Err(SqlError::unsupported("a UNION of different relations"));
+        }
+        Ok(ViewQuery::Union(first.into(), second.into()))
+    }
+
     fn view_query(&mut self) -> Parsed<ViewQuery> {
         self.need("select")?;
         let mut grouping = None;
@@ -249,6 +265,16 @@ impl Parser<'_> {
             let inner = self.sum()?;
             self.need_symbol(")")?;
             return Ok(inner);
+        }
+        if self
+            .attempt(|parser| parser.phrase("cast ( null as"))
+            .is_some()
+        {
+            let mut words = vec![self.identifier()?];
+            while !self.symbol(")") {
+                words.push(self.identifier()?);
+            }
+            return Ok(Expression::Null(words.join(" ")));
         }
         let number = self
             .peek()

@@ -58,6 +58,11 @@ impl Transition {
 #[derive(Default)]
 pub(super) struct Duplicates {
     as_of: Timestamp,
+    /// Whether the key ends with columns that choose the destination.
+    is_routed: bool,
+    /// The duplicates of the view's own key that need a dead letter. They have NULL in place of a
+    /// destination, so no change reports them. The caller drains this list.
+    pub(super) unrouted: Vec<(Timestamp, Key)>,
     /// All transitions below this frontier have arrived.
     pub(super) frontier: Frontier,
     /// The total size of the duplicated keys once all received transitions are applied.
@@ -79,8 +84,9 @@ pub(super) struct Duplicates {
 }
 
 impl Duplicates {
-    pub(super) fn new(as_of: Timestamp) -> Self {
+    pub(super) fn new(as_of: Timestamp, is_routed: bool) -> Self {
         Self {
+            is_routed,
             as_of,
             time: as_of,
             ..Self::default()
@@ -153,11 +159,16 @@ impl Duplicates {
         while let Some(next) = self.transitions.pop_front_if(|next| next.time <= time) {
             self.transition_bytes -= next.memory_bytes();
             if let Some(key) = next.key {
+                let has_letter = self.is_unrouted(&key) && self.letters < MAX_LETTERS;
+                if has_letter {
+                    self.letters += 1;
+                    self.unrouted.push((next.time, key.clone()));
+                }
                 let duplicate = Duplicate {
                     key,
                     since: next.time,
                     changed_at: None,
-                    has_letter: false,
+                    has_letter,
                     has_displacement: false,
                 };
                 self.duplicated.insert(next.id, duplicate);
@@ -173,6 +184,10 @@ impl Duplicates {
         if self.transitions.is_empty() {
             self.transitions.shrink_to_fit();
         }
+    }
+
+    fn is_unrouted(&self, key: &Key) -> bool {
+        self.is_routed && key.last() == Some(&None)
     }
 
     pub(super) fn state(&self, id: KeyId) -> KeyState {
@@ -212,11 +227,11 @@ impl Duplicates {
         }
     }
 
-    /// Returns the duplicated keys, in no particular order.
+    /// Returns the keys that are duplicated within a destination, in no particular order.
     pub(super) fn keys(&self) -> impl Iterator<Item = (&Key, KeyId)> {
-        self.duplicated
-            .iter()
-            .map(|(id, duplicate)| (&duplicate.key, *id))
+        let all = self.duplicated.iter();
+        all.map(|(id, duplicate)| (&duplicate.key, *id))
+            .filter(|(key, _)| !self.is_unrouted(key))
     }
 }
 

@@ -26,7 +26,7 @@ impl Reader {
         let spec = &self.spec;
         let config = &self.config;
         let is_watched = spec.relies_on_key(config, &config.views[view])
-            && spec.watches_key(&self.objects[view], &self.views[view].key_names());
+            && spec.watches_key(&self.objects[view], &self.views[view].own_key_names());
         // A sink that stops at a duplicated key does so before it gets the delete.
         let stops = config.on_key_violation == OnKeyViolation::Stall;
         is_watched.then(|| match config.envelope {
@@ -181,7 +181,14 @@ pub(in crate::session) fn key_violations(
         Some(WatchMode::FirstRow) => "only one of them is sent",
         _ => "none of them is written",
     };
-    let message = format!("several rows have this key, so {effect}: source.key must be unique");
+    let is_routed = views[rows.view as usize].joined > 0;
+    let scope = if is_routed {
+        " to a destination that they share"
+    } else {
+        ""
+    };
+    let message =
+        format!("several rows have this key, so {effect}{scope}: source.key must be unique");
     dead_letters(rows, views, message)
 }
 

@@ -350,7 +350,7 @@ impl Reader {
                     recovery: self.forecast().after_expiry(),
                 });
             let seen = found.view(view.name.as_deref(), &view.key, self.config.envelope);
-            let key = seen.as_ref().map(View::key_names).unwrap_or_default();
+            let key = seen.as_ref().map(View::own_key_names).unwrap_or_default();
             let key = if !self.spec.relies_on_key(&self.config, view) || key.is_empty() {
                 None
             } else if found.proves(&key) {

@@ -147,3 +147,47 @@ async fn a_sink_changes_between_one_index_and_several_only_with_a_snapshot() {
         assert_eq!(ids(&search, "-old").await.as_deref(), of_value);
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_key_in_two_indices_is_reported_until_it_is_unique_and_each_index_stays_right() {
+    for is_in_snapshot in [false, true] {
+        let search = Search::start().await.unwrap();
+        let table = table(&search, 2).await;
+        let config = config(&search, &table, "index");
+        search.world.config_file(&config).unwrap();
+        if !is_in_snapshot {
+            succeeds(&search, "run -- --once").await;
+        }
+        run(&search, &table, &["INSERT INTO t VALUES (1, 'new')"]).await;
+        for _ in 0..2 {
+            assert_eq!(command(&search, "run -- --once").await.code, Some(4));
+            let letters = succeeds(&search, "dlq list").await;
+            assert!(letters.contains(": 1 key-violation"), "{letters}");
+        }
+        assert_eq!(ids(&search, "-old").await.unwrap(), "0 1");
+        assert_eq!(ids(&search, "-new").await.unwrap(), "1");
+        assert_ne!(command(&search, "check").await.code, Some(0));
+        succeeds(&search, "verify").await;
+
+        let changes = [
+            "INSERT INTO t VALUES (0, 'old')",
+            "DELETE FROM t WHERE k = 1 AND v = 'old'",
+        ];
+        run(&search, &table, &changes).await;
+        command(&search, "run -- --once").await;
+        assert_eq!(ids(&search, "-old").await.unwrap(), "0");
+        let changes = [
+            "DELETE FROM t WHERE k = 0",
+            "INSERT INTO t VALUES (0, 'new')",
+        ];
+        run(&search, &table, &changes).await;
+        succeeds(&search, "run -- --once").await;
+        assert_eq!(ids(&search, "").await.unwrap(), "0 1");
+        assert_eq!(ids(&search, "-new").await.unwrap(), "0 1");
+        assert!(
+            succeeds(&search, "dlq list")
+                .await
+                .contains("no dead letters")
+        );
+    }
+}
