@@ -1,6 +1,7 @@
 //! Dead letters: rows that never reached the target are listed, discarded or replayed.
 #![allow(clippy::unwrap_used, reason = "only tests use it")]
 
+mod backlog;
 mod file;
 mod replay;
 mod table;
