@@ -33,6 +33,11 @@ pub const KEY_VIOLATION: &str = "key-violation";
 pub const WITHHELD: &str =
     "another row has this key, so this row was not sent: source.key must be unique";
 
+/// The message for a duplicate of a routed view's own key. Its line has NULL in the columns that choose the
+/// destination, and stays until the key is unique again.
+pub const OWN_KEY_DUPLICATED: &str = "several rows have this key, whatever their destinations are: \
+    make source.key unique, or add the columns that choose the destination to it";
+
 /// The message of a *displacement*: a line which records that the receiver has had a row of a
 /// duplicated key, once the ledger no longer shows that. A snapshot withholds such a row like any other,
 /// but it needs no dead letter. Displacements are never listed, and end when their key is unique again.
@@ -202,6 +207,11 @@ impl Entry {
     /// Returns whether this dead letter holds only a duplicated key, without the values of a row.
     pub fn is_duplicated_key(&self) -> bool {
         self.category == KEY_VIOLATION && self.change.op == "delete"
+    }
+
+    /// Returns whether this dead letter holds [a routed view's own key](OWN_KEY_DUPLICATED).
+    pub fn is_own_key(&self) -> bool {
+        self.is_duplicated_key() && self.message == OWN_KEY_DUPLICATED
     }
 
     /// Parses the columns and the key from this dead letter's line.

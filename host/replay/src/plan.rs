@@ -9,7 +9,7 @@ use mz_sink_core::session::{SessionConfig, SessionError};
 use mz_sink_core::types::{Envelope, View};
 
 use super::read::{Committed, ReplayOptions, ViewRead};
-use super::{Entries, ReplayError, Replayed, events, follow_up, versions};
+use super::{Entries, ReplayError, Replayed, Stays, events, follow_up, versions};
 
 /// How far the catalog's write frontier may trail a view's changes, in milliseconds.
 const CATALOG_LAG_MS: u64 = 60_000;
@@ -45,6 +45,19 @@ pub fn plan<E: From<ReplayError> + From<SessionError>>(
             && time >= frontier
         {
             return Err(ReplayError::TooEarly { frontier, time }.into());
+        }
+        // Such a dead letter has no row to write, and the worker removes it once its key is unique.
+        let own_keys = Vec::from_iter(
+            selected
+                .letters
+                .extract_if(.., |letter| letter.is_own_key()),
+        );
+        if !own_keys.is_empty() {
+            let stays = own_keys
+                .iter()
+                .map(|letter| (letter.id.clone(), Stays::KeyViolation));
+            let stays = stays.collect();
+            replayed.push(Replayed::new(index as u32, own_keys, Vec::new(), stays));
         }
         if sends_events || options.pairs_rows {
             let indexed = (index as u32, view);

@@ -52,7 +52,7 @@ use crate::duplicates::{DuplicateKeys, Key, decoded, may_be_rounded};
 use crate::release::Role;
 use crate::statements;
 use crate::types::{CLOSED, Frontier, Timestamp, View};
-use duplicates::{Duplicates, Overflow};
+use duplicates::{DuplicatedKey, Duplicates, Overflow};
 use lookup::{KeyRequest, Lookup, Withholds};
 use row::{KeyColumns, KeyId, OwnedRow, values};
 
@@ -91,6 +91,8 @@ pub(super) enum Output {
     Replaced(OwnedRow),
     /// A duplicated key that needs a dead letter, but has no `key_violation` row in the stream.
     Violation(Timestamp, Key),
+    /// A duplicate of a routed view's own key, which needs a dead letter and withholds no row.
+    OwnKey(Timestamp, Key),
     /// A put of a row that an event sink does not get, and that needs a dead letter. It is reported
     /// in addition to the row of the stream, and consumes no ordinal.
     Withheld(OwnedRow),
@@ -182,7 +184,7 @@ impl KeyWatch {
             subscription,
             watched_key: leading(),
             stream_key: if is_diff { in_object(DATA) } else { leading() },
-            duplicates: Duplicates::new(as_of, view.joined > 0),
+            duplicates: Duplicates::new(as_of),
             lookup: Lookup::new(connection + 1, object, view, in_object(0), memory_bytes),
             queried_at: 0,
             puts: (is_rounded && !is_diff).then(HashSet::new),
@@ -324,8 +326,11 @@ impl KeyWatch {
         let accepted = match row.get(CHANGE) {
             _ if is_progress(row) => self.duplicates.close(time),
             Some(diff @ (b"1" | b"-1")) => {
-                let id = self.watched_key.id(row);
                 let key = self.watched_key.key(row);
+                let is_own_key = self.view.joined > 0 && row.get(row.len() - 1) == Some(b"1");
+                // Such a key must not match a row that has NULL in place of a destination.
+                let id = self.watched_key.id(row) ^ KeyId::from(is_own_key);
+                let key = DuplicatedKey { key, is_own_key };
                 self.duplicates.push(time, id, key, diff == b"1")
             }
             _ => return Err(self.invalid("mz_diff", "change of one row")),
@@ -357,8 +362,8 @@ impl KeyWatch {
         is_ended: bool,
         cx: &mut Context,
     ) -> Option<Output> {
-        if let Some((time, key)) = self.duplicates.unrouted.pop() {
-            return Some(Output::Violation(time, key));
+        if let Some((time, key)) = self.duplicates.own_keys.pop() {
+            return Some(Output::OwnKey(time, key));
         }
         if let Some(row) = self.lookup.pop_withheld() {
             return Some(self.withheld(&row, names));

@@ -15,8 +15,8 @@ pub fn subscribe_duplicates(relation: &str, key: &[String], as_of: Timestamp) ->
 /// Like [`subscribe_duplicates`], but keys with the same text form count as equal, as they do in a
 /// target.
 ///
-/// If columns have [joined](View::joined) the key, each duplicate of the view's own key also appears with
-/// NULL in those columns. No row with such a key has a destination.
+/// If columns have [joined](View::joined) the key, a last column is 0 for such a key. It is 1 for a duplicate
+/// of the view's own key, which has NULL in the joined columns.
 pub(crate) fn subscribe_duplicated_texts(
     object: &Object,
     view: &View,
@@ -36,10 +36,8 @@ pub(crate) fn subscribe_duplicated_texts(
         return subscribe_to(&select_groups(&key, &relation, &key), as_of);
     }
     let own_key = list(&view.key[..own_columns]);
-    let mut conditions = Vec::new();
     let mut values = own_key.clone();
     for name in &names[own_columns..] {
-        conditions.push(format!("{} IS NOT NULL", identifier(name)));
         let column = object
             .columns
             .iter()
@@ -47,9 +45,8 @@ pub(crate) fn subscribe_duplicated_texts(
         let ty = column.map_or("text", |(_, ty)| ty);
         values += &format!(", CAST(NULL AS {ty})");
     }
-    let routed = format!("{relation} WHERE {}", conditions.join(" AND "));
-    let in_destinations = select_groups(&key, &routed, &key);
-    let in_view = select_groups(&values, &relation, &own_key);
+    let in_destinations = select_groups(&format!("{key}, 0"), &relation, &key);
+    let in_view = select_groups(&format!("{values}, 1"), &relation, &own_key);
     subscribe_to(&format!("{in_destinations} UNION ALL {in_view}"), as_of)
 }
 

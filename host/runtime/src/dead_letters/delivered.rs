@@ -32,6 +32,7 @@ fn is_delivered(deliveries: &Deliveries, entry: &Entry) -> bool {
     let of_view = deliveries.get(&format!("{VIEW_PREFIX}{}", entry.view));
     entry.category != POSSIBLE_LEFTOVER
         && !entry.is_withheld()
+        && !entry.is_own_key()
         && !entry.version
         && deliveries.get(&entry.key).max(of_view) > Some(entry.change.time)
 }

@@ -107,7 +107,7 @@ pub async fn replay_into(
             let mut entries = Entries::default();
             for letter in selected.read(part) {
                 let letter = letter?;
-                if needs_only_keys && !letter.version {
+                if needs_only_keys && !letter.version && !letter.is_own_key() {
                     entries.push_key(letter);
                 } else {
                     entries.letters.push(letter);

@@ -33,8 +33,15 @@ pub(super) struct Change {
     pub(super) needs_letter: bool,
 }
 
+pub(super) struct DuplicatedKey {
+    pub(super) key: Key,
+    /// Whether it stands for the rows with a routed view's own key, whatever their destinations are.
+    pub(super) is_own_key: bool,
+}
+
 struct Duplicate {
     key: Key,
+    is_own_key: bool,
     since: Timestamp,
     changed_at: Option<Timestamp>,
     has_letter: bool,
@@ -46,23 +53,25 @@ struct Transition {
     id: KeyId,
     /// `Some(key)` if the key becomes duplicated, or `None` if the key identified by `id` stops
     /// being duplicated.
-    key: Option<Key>,
+    key: Option<DuplicatedKey>,
 }
 
 impl Transition {
     fn memory_bytes(&self) -> usize {
-        size_of::<Self>() + self.key.as_ref().map_or(0, size)
+        size_of::<Self>()
+            + self
+                .key
+                .as_ref()
+                .map_or(0, |duplicated| size(&duplicated.key))
     }
 }
 
 #[derive(Default)]
 pub(super) struct Duplicates {
     as_of: Timestamp,
-    /// Whether the key ends with columns that choose the destination.
-    is_routed: bool,
-    /// The duplicates of the view's own key that need a dead letter. They have NULL in place of a
-    /// destination, so no change reports them. The caller drains this list.
-    pub(super) unrouted: Vec<(Timestamp, Key)>,
+    /// The [own keys](DuplicatedKey::is_own_key) that need a dead letter, because no change reports them.
+    /// The caller drains this list.
+    pub(super) own_keys: Vec<(Timestamp, Key)>,
     /// All transitions below this frontier have arrived.
     pub(super) frontier: Frontier,
     /// The total size of the duplicated keys once all received transitions are applied.
@@ -84,9 +93,8 @@ pub(super) struct Duplicates {
 }
 
 impl Duplicates {
-    pub(super) fn new(as_of: Timestamp, is_routed: bool) -> Self {
+    pub(super) fn new(as_of: Timestamp) -> Self {
         Self {
-            is_routed,
             as_of,
             time: as_of,
             ..Self::default()
@@ -99,14 +107,14 @@ impl Duplicates {
         &mut self,
         time: Timestamp,
         id: KeyId,
-        key: Key,
+        key: DuplicatedKey,
         is_duplicated: bool,
     ) -> Result<(), Overflow> {
         self.close(time)?;
         self.newest_bytes = if is_duplicated {
-            self.newest_bytes + size(&key)
+            self.newest_bytes + size(&key.key)
         } else {
-            self.newest_bytes.saturating_sub(size(&key))
+            self.newest_bytes.saturating_sub(size(&key.key))
         };
         // Fail before the timestamp is complete if an overflow is already certain. The remaining
         // transitions at this timestamp can only remove keys that were duplicated before it, and
@@ -158,14 +166,15 @@ impl Duplicates {
         }
         while let Some(next) = self.transitions.pop_front_if(|next| next.time <= time) {
             self.transition_bytes -= next.memory_bytes();
-            if let Some(key) = next.key {
-                let has_letter = self.is_unrouted(&key) && self.letters < MAX_LETTERS;
+            if let Some(DuplicatedKey { key, is_own_key }) = next.key {
+                let has_letter = is_own_key && self.letters < MAX_LETTERS;
                 if has_letter {
                     self.letters += 1;
-                    self.unrouted.push((next.time, key.clone()));
+                    self.own_keys.push((next.time, key.clone()));
                 }
                 let duplicate = Duplicate {
                     key,
+                    is_own_key,
                     since: next.time,
                     changed_at: None,
                     has_letter,
@@ -184,10 +193,6 @@ impl Duplicates {
         if self.transitions.is_empty() {
             self.transitions.shrink_to_fit();
         }
-    }
-
-    fn is_unrouted(&self, key: &Key) -> bool {
-        self.is_routed && key.last() == Some(&None)
     }
 
     pub(super) fn state(&self, id: KeyId) -> KeyState {
@@ -230,8 +235,8 @@ impl Duplicates {
     /// Returns the keys that are duplicated within a destination, in no particular order.
     pub(super) fn keys(&self) -> impl Iterator<Item = (&Key, KeyId)> {
         let all = self.duplicated.iter();
-        all.map(|(id, duplicate)| (&duplicate.key, *id))
-            .filter(|(key, _)| !self.is_unrouted(key))
+        all.filter(|(_, duplicate)| !duplicate.is_own_key)
+            .map(|(id, duplicate)| (&duplicate.key, *id))
     }
 }
 

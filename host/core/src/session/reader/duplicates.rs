@@ -9,7 +9,7 @@ use std::sync::Arc;
 use super::Reader;
 use crate::chunk::Chunk;
 use crate::cut::Taken;
-use crate::dead_letter::{DISPLACED, KEY_VIOLATION, WITHHELD};
+use crate::dead_letter::{DISPLACED, KEY_VIOLATION, OWN_KEY_DUPLICATED, WITHHELD};
 use crate::decode::DecodeError;
 use crate::duplicates::{Key, ResolvedViolations};
 use crate::ledger::{Layout, RowCodec};
@@ -70,7 +70,21 @@ impl Reader {
         }
     }
 
+    /// Records a delete that stands for a duplicate of a routed view's own key. The key watch limits their number.
+    pub(super) fn report_own_key(&mut self, row: &Chunk) -> Result<(), SessionError> {
+        check_violation(row, 0, &self.config)?;
+        self.backlog.withheld_at = row.timestamps.first().copied();
+        let own_keys = &mut self.streams[row.view as usize].own_keys;
+        own_keys
+            .get_or_insert_with(|| row.empty_like())
+            .push_from(row, 0);
+        Ok(())
+    }
+
     fn write_letters(&mut self, view: usize, cx: &mut Context) {
+        if let Some(rows) = self.streams[view].own_keys.take() {
+            cx.push(dead_letters(rows, &self.views, OWN_KEY_DUPLICATED.into()));
+        }
         if let Some(rows) = self.streams[view].displaced.take() {
             cx.push(dead_letters(rows, &self.views, DISPLACED.into()));
         }
@@ -88,14 +102,13 @@ impl Reader {
         time.max(self.backlog.held[view].snapshot_at().unwrap_or(0))
     }
 
-    /// Reports a duplicated key for which the stream has no `key_violation` row.
-    pub(super) fn report_key(
-        &mut self,
+    /// Returns the delete that stands for a duplicated key which the stream does not report.
+    pub(super) fn delete_of(
+        &self,
         index: usize,
         time: Timestamp,
         key: &Key,
-        cx: &mut Context,
-    ) -> Result<(), SessionError> {
+    ) -> Result<Chunk, SessionError> {
         let time = self.letter_time(index, time);
         let view = &self.views[index];
         let codec = RowCodec::new(view, &Layout::identifying(view), 0);
@@ -109,7 +122,7 @@ impl Reader {
                 error: DecodeError::BadValue { column, ty }.into(),
             });
         }
-        self.report_violation(&chunk, cx)
+        Ok(chunk)
     }
 
     /// Writes the buffered dead letters, and clears the dead letters of keys that have become
@@ -181,14 +194,7 @@ pub(in crate::session) fn key_violations(
         Some(WatchMode::FirstRow) => "only one of them is sent",
         _ => "none of them is written",
     };
-    let is_routed = views[rows.view as usize].joined > 0;
-    let scope = if is_routed {
-        " to a destination that they share"
-    } else {
-        ""
-    };
-    let message =
-        format!("several rows have this key, so {effect}{scope}: source.key must be unique");
+    let message = format!("several rows have this key, so {effect}: source.key must be unique");
     dead_letters(rows, views, message)
 }
 

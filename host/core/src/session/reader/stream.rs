@@ -42,6 +42,8 @@ pub(super) struct ViewStream {
     pub(super) withheld: Option<Chunk>,
     /// The displaced rows that are not recorded yet.
     pub(super) displaced: Option<Chunk>,
+    /// The duplicates of a routed view's own key that have no dead letters yet.
+    pub(super) own_keys: Option<Chunk>,
     pub(super) reservation: Reservation,
     /// Whether the scan's next subscription is due to start, but has not requested its memory
     /// reservation yet.
@@ -66,6 +68,7 @@ impl ViewStream {
             violations: None,
             withheld: None,
             displaced: None,
+            own_keys: None,
             reservation: Reservation::new(index),
             is_due: false,
             readable: Readable::Held,
@@ -85,6 +88,7 @@ impl ViewStream {
         self.violations = None;
         self.withheld = None;
         self.displaced = None;
+        self.own_keys = None;
         self.decoder = None;
         self.scan = None;
     }
@@ -267,7 +271,14 @@ impl Reader {
                         watch.set_ordinal(self.backlog.held[view].withheld_ordinal);
                     }
                 }
-                Some(Output::Violation(time, key)) => self.report_key(view, time, &key, cx)?,
+                Some(Output::Violation(time, key)) => {
+                    let delete = self.delete_of(view, time, &key)?;
+                    self.report_violation(&delete, cx)?;
+                }
+                Some(Output::OwnKey(time, key)) => {
+                    let delete = self.delete_of(view, time, &key)?;
+                    self.report_own_key(&delete)?;
+                }
                 Some(Output::Withheld(row)) => {
                     let put = self.decode_aside(view, &row, row.withheld_ordinal())?;
                     self.report_violation(&put, cx)?;

@@ -168,6 +168,15 @@ async fn a_key_in_two_indices_is_reported_until_it_is_unique_and_each_index_stay
         assert_eq!(ids(&search, "-new").await.unwrap(), "1");
         assert_ne!(command(&search, "check").await.code, Some(0));
         succeeds(&search, "verify").await;
+        assert_eq!(
+            command(&search, "dlq replay -- --all --yes").await.code,
+            Some(1)
+        );
+        let letters = succeeds(&search, "dlq list").await;
+        assert!(
+            letters.contains(": 1 key-violation") && !letters.contains("superseded"),
+            "{letters}"
+        );
 
         let changes = [
             "INSERT INTO t VALUES (0, 'old')",
@@ -190,4 +199,21 @@ async fn a_key_in_two_indices_is_reported_until_it_is_unique_and_each_index_stay
                 .contains("no dead letters")
         );
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_row_without_a_destination_keeps_its_dead_letter_when_its_twin_leaves() {
+    let search = Search::start().await.unwrap();
+    let table = table(&search, 1).await;
+    let config = config(&search, &table, "index");
+    search.world.config_file(&config).unwrap();
+    succeeds(&search, "run -- --once").await;
+    let changes = [
+        "INSERT INTO t VALUES (0, NULL)",
+        "DELETE FROM t WHERE v = 'old'",
+    ];
+    run(&search, &table, &changes).await;
+    assert_eq!(command(&search, "run -- --once").await.code, Some(4));
+    let letters = succeeds(&search, "dlq list").await;
+    assert!(letters.contains(": 1 invalid-destination"), "{letters}");
 }
