@@ -45,6 +45,11 @@ fn push(rows: &mut Chunk, view: &View, version: &mut Entry) -> Result<(), Stays>
         return Err(Stays::OtherColumns);
     }
     let values = version.text.get_or_insert_default();
+    // The dead letter has the only copy of a value whose column has left the view.
+    let is_in_view = |name: &String| view.columns.iter().any(|column| column.name == *name);
+    if (values.iter()).any(|(name, value)| value.is_some() && !is_in_view(name)) {
+        return Err(Stays::OtherColumns);
+    }
     for column in &view.columns {
         values.entry(column.name.clone()).or_default();
     }

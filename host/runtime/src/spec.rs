@@ -6,7 +6,7 @@ use mz_sink_core::delivery::DeliveryMode;
 use mz_sink_core::evolution::SchemaPolicy;
 use mz_sink_core::other_rows::OtherRows;
 use mz_sink_core::recovery::SinkSpec;
-use mz_sink_core::session::OnFailure;
+use mz_sink_core::session::{OnFailure, OnHistoryLoss};
 use mz_sink_core::typed::ValueForm;
 use mz_sink_core::types::Guarantee;
 use mz_sink_message::Message;
@@ -50,16 +50,21 @@ pub fn resolve(config: &Config, inspection: &Inspection) -> SinkSpec {
     }
 }
 
-/// Refuses to skip batches if the target keeps a history, whose versions would then end too late.
+/// Refuses to skip changes if the target keeps a history, whose versions would then end too late.
 pub(crate) fn check_histories(config: &Config, inspection: &Inspection) -> Result<(), Failure> {
-    if config.retry.on_failure != OnFailure::Skip
-        || !resolve(config, inspection).schema.has_histories()
-    {
+    let spec = resolve(config, inspection);
+    let (setting, skipped) = if !spec.schema.has_histories() {
         return Ok(());
-    }
-    let problem = Message::new("a history needs every change, so its sink cannot skip a batch");
-    let problem = problem.advise("remove this setting");
-    Err(config.wrong("retry.on_failure", problem).into())
+    } else if config.retry.on_failure == OnFailure::Skip {
+        ("retry.on_failure", "a batch")
+    } else if spec.on_history_loss == Some(OnHistoryLoss::SkipToNow) {
+        ("source.on_history_loss", "a gap")
+    } else {
+        return Ok(());
+    };
+    let problem = format!("a history needs every change, so its sink cannot skip {skipped}");
+    let problem = Message::new(problem).advise("remove this setting");
+    Err(config.wrong(setting, problem).into())
 }
 
 /// Returns whether a sink relies on the host's lease, because its target has no compare-and-set.

@@ -20,6 +20,7 @@ pub(crate) fn check(tables: &mut [Table], found: &[Relation]) -> Vec<Finding> {
             findings.extend(child.and_then(|_| check_deferrable(parent, key)));
             findings.extend(check_actions(parent, key, referenced, child.is_some()));
             let Some(child) = child else { continue };
+            findings.extend(check_history(parent, child, key));
             let holds_parent = match key.on_delete {
                 Action::Cascade | Action::Restrict => true,
                 Action::SetNull | Action::SetDefault => {
@@ -99,6 +100,21 @@ fn check_deferrable(parent: &Table, key: &Reference) -> Option<Finding> {
     let problem = format!("{}, and this sink writes both tables", subject(parent, key));
     let fix = format!("ALTER TABLE {from} ALTER CONSTRAINT {name} DEFERRABLE");
     (!key.is_deferrable).then(|| Finding::misfit(problem).fixed_by(fix))
+}
+
+/// Warns of a foreign key with which the old versions of a history keep their parents from being deleted.
+fn check_history(parent: &Table, child: &Table, key: &Reference) -> Option<Finding> {
+    let deletes = parent.soft_delete.is_none() && parent.history.is_none();
+    let problem = format!(
+        "{}, whose rows cannot be deleted while an old version refers to them",
+        subject(parent, key)
+    );
+    (child.history.is_some() && deletes).then(|| {
+        Finding::warning(problem).advise(format!(
+            "drop the foreign key, or set `soft_delete_column` in [sink.tables.{:?}]",
+            parent.view
+        ))
+    })
 }
 
 /// Refuses actions that could change a row whose parent is still in the view.

@@ -136,7 +136,8 @@ impl<H: Host> TableSink<H> {
                 first => finding::first(first)?,
             }
         }
-        finding::first(foreign_keys::check(&mut tables, &relations))?;
+        let findings = foreign_keys::check(&mut tables, &relations).into_iter();
+        finding::first(findings.filter(|finding| finding.severity == Severity::Error))?;
         self.tables = tables;
         self.relations = relations;
         self.missing = missing;
@@ -328,6 +329,9 @@ impl<H: Host> TableSink<H> {
         let mut found: Option<Relation> = json::parse(&outcomes.next().unwrap_or_default())?;
         if let Some(found) = &mut found {
             found.soft_delete_record = json::parse(&outcomes.next().unwrap_or_default())?;
+            if let Some(kind) = found.history() {
+                (found.missing_privileges).retain(|privilege| kind.needs(privilege));
+            }
         }
         Ok(found)
     }

@@ -85,15 +85,20 @@ fn lacks_partition(refusal: &Refusal) -> bool {
 /// another table is refused, because every snapshot would move it again.
 pub(crate) fn skipped<T>(work: &mut Work<T>, table: &Table) -> Result<(), Stop> {
     if table.moves_rows {
-        let triggers = &table.insert_triggers;
-        return Err(Stop::Refused(Refusal {
-            code: SKIPPED.into(),
-            message: format!("one of the triggers {triggers:?}, which has skipped its insert"),
-            ..Refusal::default()
-        }));
+        return Err(skipped_insert(table));
     }
     work.is_incomplete = true;
     Ok(())
+}
+
+/// The refusal of a row whose insert a trigger has skipped.
+pub(crate) fn skipped_insert(table: &Table) -> Stop {
+    let triggers = &table.insert_triggers;
+    Stop::Refused(Refusal {
+        code: SKIPPED.into(),
+        message: format!("one of the triggers {triggers:?}, which has skipped its insert"),
+        ..Refusal::default()
+    })
 }
 
 /// Like [`reason`], with the column of `table` whose value is the cause.
@@ -222,6 +227,9 @@ pub(crate) fn error(refusal: Refusal) -> Error {
         .advise(
             "alter the publication, whose filter may use only key columns and whose list must \
              include them all",
+        ),
+        "55000" if message.contains("replica identity") => stop(message.clone()).advise(
+            "run ALTER TABLE with REPLICA IDENTITY FULL for that table, and start the sink again",
         ),
         "42P01" | "42703" | "42P10" | "42804" => {
             table_changed(&format!("{message} (SQLSTATE {sqlstate})"))

@@ -113,7 +113,9 @@ impl<H: Host> TableSink<H> {
                 statements.push(self.checkpoint.move_soft_deletes(name, &to));
             }
             let to = quoted(&to);
-            let message = if self.has_marked_rows(&from, &removed)? {
+            let message = if removed.history().is_some() {
+                "a view was removed: renaming its history, whose versions exist nowhere else"
+            } else if self.has_marked_rows(&from, &removed)? {
                 "a view was removed: renaming its table, whose marked rows exist nowhere else"
             } else {
                 "a view was removed: renaming its table, which you can drop"

@@ -46,10 +46,16 @@ pub(crate) fn not_empty_error(table: &Table) -> Error {
         "the table {} is not empty, and this sink has no checkpoint for it",
         table.sql
     );
+    let view = &table.view;
+    let effect = if table.history.is_some() {
+        format!("continue this history with the view {view:?}, which deletes no version")
+    } else {
+        format!(
+            "replace its rows with those of the view {view:?}, which also deletes those of your application"
+        )
+    };
     Error::permanent("table-not-empty", message).advise(format!(
-        "set `on_existing = \"replace\"` in [sink] to replace its rows with those of the view \
-         {:?}, which also deletes those of your application, or choose another table",
-        table.view
+        "set `on_existing = \"replace\"` in [sink] to {effect}, or choose another table"
     ))
 }
 

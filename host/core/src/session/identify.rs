@@ -210,6 +210,7 @@ impl Session {
             previous.extend(known.cloned());
         }
         self.apply(&previous, &current);
+        self.reader.expired.keeps_versions = self.keeps_versions(stored, &current);
         for (index, current) in current.iter().enumerate() {
             if annotations.resync.contains(&current.view.name) {
                 self.reader.expired.add_gap(index, GapCause::Interrupted);
@@ -219,6 +220,23 @@ impl Session {
             }
         }
         Ok(current)
+    }
+
+    /// Returns whether a history needs a snapshot, and all snapshots are of the objects that the sink has
+    /// been following. One that an operator has asked for is of the present, because it may be meant to skip
+    /// a state.
+    fn keeps_versions(&self, stored: &Checkpoint, current: &[Reconciled]) -> bool {
+        let is_followed = |now: &Reconciled| {
+            let is_same = |then: &ViewIdentity| {
+                then.name == now.view.name && then.shard == now.identity.shard
+            };
+            !now.changes.contains(&Change::SnapshotAsked)
+                && (stored.views.iter()).any(|then| is_same(then) && !then.needs_snapshot)
+        };
+        let mut snapshots = current.iter().filter(|now| now.needs_snapshot());
+        stored.frontier.is_some_and(|from| from < self.config.end())
+            && snapshots.clone().any(|now| now.view.keeps_history)
+            && snapshots.all(is_followed)
     }
 
     /// Reports the views' changes, and schedules the snapshots and resyncs that they require.

@@ -14,11 +14,11 @@ use mz_sink_guest::{Chunk, Error};
 use super::IS_OPEN;
 use super::version::{self, Period, Version};
 use crate::config::History;
-use crate::json;
 use crate::key_set::KeySet;
 use crate::lookup::{NullPattern, RESTORE, by_hash, by_key};
 use crate::table::Table;
 use crate::work::{Stop, Work};
+use crate::{json, refusal};
 
 const TICK: &str = "interval '1 microsecond'";
 
@@ -108,8 +108,7 @@ impl Statements<'_> {
         let period = |start: &str| format!("{start}, {end}, n.is_uncertain, n.is_end_uncertain");
         if self.kind == History::Scd2 && puts == Puts::All {
             let from = self.relation(&columns, versions);
-            let insert = self.insert_from(&columns, &period(&time), from, "true");
-            return self.push_all(work, insert, versions);
+            return self.insert_from(work, &columns, &period(&time), from, "true");
         }
         let (values, is_new) = match self.kind {
             History::Scd2 => (
@@ -126,30 +125,10 @@ impl Statements<'_> {
         let condition = if puts == Puts::All { "true" } else { &is_new };
         for (nulls, versions) in self.by_pattern(versions) {
             let from = self.with_latest(&columns, &versions, nulls);
-            let insert = self.insert_from(&columns, &values, from, condition);
             work.push(by_key())?;
-            let expected = if puts == Puts::All {
-                &versions[..]
-            } else {
-                &[]
-            };
-            self.push_all(work, insert, expected)?;
+            self.insert_from(work, &columns, &values, from, condition)?;
         }
         Ok(())
-    }
-
-    /// Adds a statement that inserts at least these `versions`, unless a trigger skips one.
-    fn push_all<T: Transaction>(
-        self,
-        work: &mut Work<T>,
-        insert: Statement,
-        versions: &[Version],
-    ) -> Result<(), Stop> {
-        if self.table.may_skip_rows {
-            work.push_counted(insert, versions.len() as u64)
-        } else {
-            work.push(insert)
-        }
     }
 
     /// Adds deletes to a log. An uncertain one needs a row to delete, and the end of a hole may be there already.
@@ -165,8 +144,8 @@ impl Statements<'_> {
         );
         for (nulls, versions) in self.by_pattern(versions) {
             let from = self.with_latest(key, &versions, nulls);
-            let insert = self.insert_from(key, &logged("'delete'"), from, &is_new);
-            work.extend([by_key(), insert])?;
+            work.push(by_key())?;
+            self.insert_from(work, key, &logged("'delete'"), from, &is_new)?;
         }
         Ok(())
     }
@@ -199,20 +178,33 @@ impl Statements<'_> {
         Ok(stored)
     }
 
-    /// Inserts `columns` of `n`, and the `values` for the history's own columns.
-    fn insert_from(
+    /// Inserts `columns` of `n`, and the `values` for the history's own columns. A version that a trigger
+    /// skips counts as refused, because no comparison could bring it back.
+    fn insert_from<T: Transaction>(
         self,
+        work: &mut Work<T>,
         columns: &[usize],
         values: &str,
         from: Statement,
         condition: &str,
-    ) -> Statement {
+    ) -> Result<(), Stop> {
         let Statement { sql, params } = from;
         let into = insert_into(self.table, self.kind, columns);
         let sources = Vec::from_iter(columns.iter().map(|at| format!("n.c{at}"))).join(", ");
-        let sql =
-            format!("{into} SELECT {sources}, {values} FROM {sql} WHERE {RESTORE} AND {condition}");
-        Statement { sql, params }
+        let select =
+            format!("SELECT {sources}, {values} FROM {sql} WHERE {RESTORE} AND {condition}");
+        if !self.table.may_skip_rows {
+            let sql = format!("{into} {select}");
+            return work.push(Statement { sql, params });
+        }
+        let sql = format!(
+            "WITH wanted AS MATERIALIZED ({select}), added AS ({into} TABLE wanted RETURNING 1) \
+             SELECT (count(*) - (SELECT count(*) FROM added))::text FROM wanted"
+        );
+        match json::parse::<u64>(&work.run(Statement { sql, params })?)? {
+            0 => Ok(()),
+            _ => Err(refusal::skipped_insert(self.table)),
+        }
     }
 
     /// The join of `n` with `t`, for `versions` whose keys have NULL in the same places.

@@ -335,6 +335,66 @@ fn retire_keeps_a_history_unless_it_is_empty() {
     }
 }
 
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_version_that_a_trigger_skips_is_refused() {
+    for kind in KINDS {
+        let mut world = history(kind, &["0 + 1|a"]);
+        world.run(
+            "CREATE FUNCTION skip() RETURNS trigger LANGUAGE plpgsql AS
+                 'BEGIN RETURN CASE WHEN NEW.v = ''skip'' THEN NULL ELSE NEW END; END';
+             CREATE TRIGGER skip BEFORE INSERT ON t FOR EACH ROW EXECUTE FUNCTION skip()",
+        );
+        world.start().unwrap();
+        let changes = ["0 +@0 1|skip", "0 +@1 1|c", "0 -@2 1|NULL"];
+        world.write(&changes).unwrap();
+        assert_eq!(world.rejections().len(), 1);
+        world.state(&["0 + 2|skip", "0 + 3|x"]).unwrap();
+        assert_eq!(world.holes(), 2);
+
+        world.run("DROP TRIGGER skip ON t");
+        world.start().unwrap();
+        world.command(&[(110, "0 + 1|skip")]).unwrap();
+        assert!(world.versions().contains("1skip"));
+        assert_eq!(world.holes(), 1);
+    }
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn the_role_needs_no_privilege_to_delete_or_rewrite_a_log() {
+    for (kind, privileges) in [("scd2", "DELETE"), ("log", "UPDATE, DELETE")] {
+        let mut world = history(kind, &["0 + 1|a", "0 + 2|x"]);
+        world.run(&format!("REVOKE {privileges} ON t FROM CURRENT_USER"));
+        assert_eq!(
+            world.query("SELECT has_table_privilege('t', 'DELETE')::text"),
+            ["false"]
+        );
+        world.start().unwrap();
+        world.write(&["0 + 1|b"]).unwrap();
+        world.state(&["0 + 1|c"]).unwrap();
+        assert_eq!(world.open_rows(), "1c");
+    }
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_foreign_key_from_old_versions_to_current_rows_gets_a_warning() {
+    let views = vec![
+        view("t", "id integer, v text", &["id"]),
+        view("parents", "id text", &["id"]),
+    ];
+    let mut world = World::open(views, settings("scd2"), "");
+    world.state(&[]).unwrap();
+    world.run("ALTER TABLE t ADD FOREIGN KEY (v) REFERENCES parents DEFERRABLE");
+    let warnings = world.warnings().unwrap().concat();
+    assert!(
+        warnings.contains("while an old version refers"),
+        "{warnings}"
+    );
+    world.start().unwrap();
+}
+
 /// A history with a partition for the times before 120, which `check` has completed.
 fn partitioned(kind: &str) -> World {
     let column = if kind == "scd2" {

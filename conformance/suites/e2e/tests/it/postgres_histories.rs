@@ -175,4 +175,56 @@ async fn check_warns_of_gaps_and_no_batch_can_be_skipped() {
     let skipping = fixture.run("run --once --set retry.on_failure=skip").await;
     assert_eq!(skipping.code, Some(2), "{}", skipping.output);
     assert!(skipping.output.contains("cannot skip a batch"));
+    let skipping = fixture
+        .run("run --once --set source.on_history_loss=skip-to-now")
+        .await;
+    assert_eq!(skipping.code, Some(2), "{}", skipping.output);
+    assert!(skipping.output.contains("cannot skip a gap"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
+async fn a_new_column_is_no_gap() {
+    let fixture = Fixture::started("").await;
+    let changes = [
+        "UPDATE t SET v = 'b'",
+        "ALTER TABLE t ADD COLUMN w text",
+        "UPDATE t SET v = 'c', w = 'w'",
+        "UPDATE t SET v = 'd'",
+    ];
+    fixture.source(&changes).await;
+    fixture.succeed(RUN).await;
+    let versions = "SELECT string_agg(concat(v, w), ' ' ORDER BY valid_from) FROM h";
+    assert_eq!(fixture.text(versions).await, "a b cw dw");
+    fixture.succeed("verify").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
+async fn a_rejected_version_stays_if_the_view_has_lost_one_of_its_values() {
+    let fixture = Fixture::started("").await;
+    fixture
+        .target("ALTER TABLE h ADD CONSTRAINT no_b CHECK (v <> 'b')")
+        .await;
+    fixture
+        .source(&["UPDATE t SET v = 'b'", "UPDATE t SET v = 'c'"])
+        .await;
+    fixture.succeed(RUN).await;
+    fixture
+        .source(&[
+            "DROP TABLE t",
+            "CREATE TABLE t (k int)",
+            "INSERT INTO t VALUES (1)",
+        ])
+        .await;
+    fixture.succeed(RUN).await;
+    fixture.target("ALTER TABLE h DROP CONSTRAINT no_b").await;
+    let replay = fixture.run("dlq replay --all --yes").await;
+    assert!(
+        replay.output.contains("no longer match"),
+        "{}",
+        replay.output
+    );
+    assert_eq!(fixture.open_letters().await, 1);
+    assert_eq!(fixture.text(VERSIONS).await, "1a? 1c+");
 }

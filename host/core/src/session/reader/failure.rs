@@ -184,6 +184,7 @@ impl Reader {
     /// before.
     fn expire(&mut self, view: usize, cause: GapCause, recovery: Recovery) -> bool {
         let is_new = !self.expired.contains(view);
+        self.expired.keeps_versions = false;
         if self.spec.resyncs() || self.spec.snapshots_by_default() {
             self.expired.add_gap(view, cause);
         }

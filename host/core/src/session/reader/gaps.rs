@@ -41,6 +41,9 @@ pub(in crate::session) struct Expired {
     /// The first snapshot timestamp that this worker held after claiming the sink. Without a
     /// ledger, a repeated snapshot for an event sink must use a later timestamp.
     pub(super) first_held: Option<Timestamp>,
+    /// Whether the pending snapshots should precede the changes since the last commit, because the target
+    /// keeps a history of them.
+    pub(in crate::session) keeps_versions: bool,
     early_attempts: u8,
 }
 
@@ -110,12 +113,13 @@ impl Expired {
 
     /// Returns the earliest timestamp for a resync if the only gaps are due to added columns. The
     /// views' history is then intact, and reading early keeps the later changes as separate events.
+    /// The same holds for snapshots that [keep versions](Self::keeps_versions).
     /// Each returned timestamp counts towards [`EARLY_ATTEMPTS`].
     pub(super) fn early_time(&mut self, from: Frontier) -> Option<Timestamp> {
         let is_added = |cause: &GapCause| *cause == GapCause::AddedColumns;
-        let applies = !self.gaps.is_empty()
+        let applies = !self.is_empty()
             && self.gaps.values().all(is_added)
-            && self.snapshots.is_empty()
+            && (self.snapshots.is_empty() || self.keeps_versions)
             && self.skips.is_empty()
             && self.early_attempts < EARLY_ATTEMPTS;
         self.early_attempts += u8::from(applies);
