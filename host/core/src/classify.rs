@@ -55,8 +55,12 @@ const PERMANENT_CODES: [&str; 9] = [
     "08P01", "0A", "22001", "22023", "23", "3D", "3F", "42", "P0",
 ];
 
+/// The message prefix of a statement that the query policy of a cluster has refused.
+const POLICY_REFUSAL: &str = "query rejected: ";
+
 /// Message prefixes that mark an error as permanent although its SQLSTATE is generic.
-const PERMANENT_MESSAGES: [&str; 7] = [
+const PERMANENT_MESSAGES: [&str; 8] = [
+    POLICY_REFUSAL,
     "invalid id ",
     "subscription lower bound",
     "unknown catalog item",
@@ -125,6 +129,11 @@ pub(crate) fn is_denied(error: &ServerError) -> bool {
     error.code.as_deref() == Some("42501")
 }
 
+/// Returns whether the query policy of a cluster has refused the statement.
+pub(crate) fn is_refused_by_policy(error: &ServerError) -> bool {
+    error.code.as_deref() == Some("53000") && error.message.starts_with(POLICY_REFUSAL)
+}
+
 /// Classifies an error: `code` is the SQLSTATE, `None` when the connection itself failed.
 pub fn classify(phase: Phase, code: Option<&str>, message: &str) -> ErrorClass {
     use ErrorClass as C;
@@ -139,6 +148,7 @@ pub fn classify(phase: Phase, code: Option<&str>, message: &str) -> ErrorClass {
         _ if view_error::matches(code, message) => C::StreamPoisoned,
         "08000" | "08001" | "08003" | "08004" | "08006" | "57P01" | "57P02" | "57P03" | "57P05"
         | "25P03" => C::Transient,
+        "53000" if message.starts_with(POLICY_REFUSAL) => C::Fatal,
         // The server has reached its connection limit.
         "53000" | "53300" => C::Transient,
         "0A000" if message.contains("has no replicas available") => C::Transient,

@@ -36,6 +36,17 @@ impl ServerError {
         Self { remedy, ..self }
     }
 
+    /// Returns the error without the server's hint.
+    pub(crate) fn without_hint(&self) -> Self {
+        let detail = self.detail.as_deref();
+        let detail = detail.filter(|detail| !detail.starts_with("hint: "));
+        let detail = detail.and_then(|detail| detail.split("; hint: ").next());
+        Self {
+            detail: detail.map(String::from),
+            ..self.clone()
+        }
+    }
+
     /// Converts the error to a [`Message`] that starts with `prefix`.
     pub fn to_message(&self, prefix: &str) -> Message {
         let report = match &self.detail {

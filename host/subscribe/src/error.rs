@@ -69,12 +69,11 @@ fn describe(error: &SessionError) -> Message {
         SessionError::RetriesSpent { last, tries, .. } => {
             describe(last).append(format!("; gave up after {tries} retries"))
         }
-        SessionError::KeyViolation { object, .. } | SessionError::TooManyDuplicates(object) => {
-            advised(
-                format!("{object} has several rows with the same key"),
-                "remove the key, or make it unique and start a new subscription",
-            )
-        }
+        SessionError::KeyViolation { object, .. }
+        | SessionError::TooManyDuplicates { object, .. } => advised(
+            format!("{object} has several rows with the same key"),
+            "remove the key, or make it unique and start a new subscription",
+        ),
         // A token is checked before the session starts, so this is the one that it would write.
         SessionError::Checkpoint(CheckpointError::TooLong(bytes)) => advised(
             format!(

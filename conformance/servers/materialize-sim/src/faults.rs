@@ -99,6 +99,14 @@ impl Failure {
         Self(SqlError::fatal("53000", text).hint(hint))
     }
 
+    /// The query policy of `cluster` has refused a statement. Only the code and the first two words of the
+    /// real text are known, and that its hint suggests an index.
+    pub fn query_rejected(cluster: &str) -> Self {
+        let text =
+            format!("query rejected: the policy no_dataflows of {cluster} forbids dataflows");
+        Self(SqlError::new("53000", text).hint("Create an index on the queried object."))
+    }
+
     /// The password is wrong, or the login service is down.
     pub fn invalid_password() -> Self {
         Self(SqlError::fatal("28P01", "invalid password"))

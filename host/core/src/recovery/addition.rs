@@ -14,7 +14,7 @@ use crate::catalog::{CatalogError, Change, Reconciled};
 use crate::checkpoint::{Checkpoint, ViewIdentity};
 use crate::release::resume_as_of;
 use crate::server_error::ServerError;
-use crate::types::{Frontier, Timestamp};
+use crate::types::{Frontier, Timestamp, View};
 
 /// The history that Materialize keeps without `RETAIN HISTORY`. It expires before it can be read.
 const DEFAULT_RETENTION: Duration = Duration::from_secs(1);
@@ -29,24 +29,47 @@ impl Forecast<'_> {
             && !is_behind(found, from)
     }
 
-    /// Checks that an omitted snapshot that was interrupted can be read at `read_at` again.
-    pub(crate) fn check_repeatable(
+    /// Returns the timestamp for the omitted snapshot of `view`, or `None` for the present. `from` is the
+    /// committed frontier, and `interrupted_at` the timestamp of an earlier attempt.
+    ///
+    /// # Errors
+    /// Returns an error if an interrupted snapshot cannot be read at its timestamp again.
+    pub(crate) fn omission_time(
         &self,
         view: usize,
-        read_at: Timestamp,
-    ) -> Result<(), CatalogError> {
+        from: Frontier,
+        interrupted_at: Option<Timestamp>,
+    ) -> Result<Option<Timestamp>, CatalogError> {
+        let Some(read_at) = interrupted_at else {
+            return Ok(self.retains(view, from).then(|| resume_as_of(from)));
+        };
         if self.retains(view, read_at.saturating_add(1)) {
-            return Ok(());
+            return Ok(Some(read_at));
         }
         Err(self.interrupted(view, None))
     }
 
+    /// Returns the index of each view whose omitted snapshot a start from `stored` would read in the past,
+    /// with the timestamp. An error of the view since that time stops the sink.
+    pub fn past_omissions(&self, stored: &Checkpoint, views: &[View]) -> Vec<(usize, Timestamp)> {
+        let Some(from) = stored.frontier else {
+            return Vec::new();
+        };
+        let mut omissions = Vec::new();
+        for (view, prediction) in self.next_start(stored, views).into_iter().enumerate() {
+            let interrupted_at = stored.annotations().omitted_at.get(&views[view].name);
+            if let Ok((_, _, changes)) = prediction
+                && matches!(changes[..], [Change::AddedWithoutSnapshot { .. }])
+                && let Ok(Some(read_at)) = self.omission_time(view, from, interrupted_at.copied())
+            {
+                omissions.push((view, read_at));
+            }
+        }
+        omissions
+    }
+
     /// Returns the error for an omitted snapshot that cannot be repeated.
-    pub(crate) fn interrupted(
-        &self,
-        view: usize,
-        view_error: Option<Box<ServerError>>,
-    ) -> CatalogError {
+    pub fn interrupted(&self, view: usize, view_error: Option<Box<ServerError>>) -> CatalogError {
         CatalogError::OmissionInterrupted {
             object: self.objects[view].object.name(),
             view_error,
@@ -80,13 +103,9 @@ impl Forecast<'_> {
         if !is_omitted {
             return Ok(());
         }
-        let has_history = match stored.annotations().omitted_at.get(&now.identity.name) {
-            Some(&read_at) => {
-                self.check_repeatable(view, read_at)?;
-                read_at < from
-            }
-            None => self.retains(view, from),
-        };
+        let interrupted_at = stored.annotations().omitted_at.get(&now.identity.name);
+        let read_at = self.omission_time(view, from, interrupted_at.copied())?;
+        let has_history = read_at.is_some_and(|read_at| read_at < from);
         if !has_history && !replaced_views(stored, current, self.spec.runner).is_empty() {
             let object = self.objects[view].object.name();
             return Err(CatalogError::ReplacementLacksHistory(object));

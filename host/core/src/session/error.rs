@@ -93,7 +93,7 @@ pub enum SessionError {
         last: Box<SessionError>,
         /// The number of retries.
         tries: u32,
-        /// The committed frontier, if there is one.
+        /// The committed frontier, if there is one and the session has read it.
         committed: Option<Frontier>,
     },
     /// The target has asked a run-once session to wait for longer than such a session does.
@@ -118,16 +118,28 @@ pub enum SessionError {
     KeyViolation {
         /// The name of the Materialize object.
         object: String,
+        /// The name of its view in the sink.
+        view: String,
         /// The timestamp at which the key was duplicated.
         time: u64,
     },
-    /// The named object has more duplicated keys than the session can track.
-    TooManyDuplicates(String),
+    /// An object has more duplicated keys than the session can track.
+    TooManyDuplicates {
+        /// The name of the Materialize object.
+        object: String,
+        /// The name of its view in the sink.
+        view: String,
+    },
     /// Like [`Self::TooManyDuplicates`], but the session rereads the object until enough duplicates
     /// are gone.
     AwaitingUniqueKeys(String),
     /// A key was reported as duplicated, but the query for its rows did not find them.
-    DuplicateNotFound(String),
+    DuplicateNotFound {
+        /// The name of the Materialize object.
+        object: String,
+        /// The name of its view in the sink.
+        view: String,
+    },
     /// The named object was refreshed while its snapshot started, so the snapshot must restart.
     Refreshed(String),
     /// A streamed snapshot has fewer rows than were announced to the sink, because some keys were
@@ -257,9 +269,9 @@ impl SessionError {
             Self::Spill(_) => "spill",
             Self::DeadLetter(_) | Self::DeadLetterStore(_) => "dead-letter",
             Self::KeyViolation { .. }
-            | Self::TooManyDuplicates(_)
+            | Self::TooManyDuplicates { .. }
             | Self::AwaitingUniqueKeys(_)
-            | Self::DuplicateNotFound(_)
+            | Self::DuplicateNotFound { .. }
             | Self::Recount(_) => "key-violation",
             Self::Refreshed(_) => "refreshed",
             Self::Unexpected { .. } => "internal",
@@ -319,7 +331,7 @@ impl SessionError {
                 | Self::ForeignState(_)
                 | Self::CheckpointMissing
                 | Self::KeyViolation { .. }
-                | Self::TooManyDuplicates(_)
+                | Self::TooManyDuplicates { .. }
                 | Self::SinkRetryable(_)
                 | Self::SinkUnknown(_)
                 | Self::SinkTrapped(_)

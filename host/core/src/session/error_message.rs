@@ -1,9 +1,9 @@
 //! The problem and the remedy of each [`SessionError`].
 
-use mz_sink_message::{Message, Part, assign, command, setting, shell_word, text};
+use mz_sink_message::{Message, Part, assign, command, command_with, setting, shell_word, text};
 
 use super::{FailedCall, SessionError};
-use crate::classify::ErrorClass;
+use crate::classify::{ErrorClass, is_refused_by_policy};
 use crate::ledger::GapCause;
 use crate::server_error::ServerError;
 
@@ -11,7 +11,23 @@ fn resnapshot() -> Part {
     command("resnapshot")
 }
 
+/// Names the view, because an event sink would otherwise send the rows of all views again.
+fn resnapshot_of(view: &str) -> Part {
+    command_with("resnapshot", ["--view", view])
+}
+
 fn server_message(summary: &str, error: &ServerError) -> Message {
+    if is_refused_by_policy(error) {
+        // The server's hint suggests an index, but a SUBSCRIBE builds a dataflow even with one.
+        let message = error
+            .without_hint()
+            .to_message("a query policy of Materialize refuses the statement: ");
+        return message.advise_with(
+            "a sink needs SUBSCRIBE, which always builds a temporary dataflow: have an administrator \
+             change the cluster's policy, or set {} to a cluster without it",
+            [setting("materialize.cluster")],
+        );
+    }
     let message = error.to_message(&format!("{summary}: "));
     if error.code.as_deref() != Some("MZ011") {
         return message;
@@ -151,7 +167,9 @@ impl SessionError {
                     1 => "The only retry".into(),
                     _ => format!("All {tries} consecutive retries"),
                 };
-                let committed = committed.map_or("nothing is committed yet".into(), |frontier| {
+                // The frontier is also unknown if the sink could not be opened.
+                let unknown = "the sink resumes from its last commit, if it has one";
+                let committed = committed.map_or(unknown.into(), |frontier| {
                     format!(
                         "everything before {frontier} is committed, and the sink resumes from there"
                     )
@@ -192,25 +210,25 @@ impl SessionError {
                 "Free some disk space, or set {} to another file",
                 [setting("dead_letter.path")],
             ),
-            Self::KeyViolation { object, time } => Message::new(format!(
+            Self::KeyViolation { object, view, time } => Message::new(format!(
                 "{object} has several rows with the same key at {time}, and on_key_violation is \"stop\""
             ))
             .advise_with(
                 "make the key unique or choose different columns in {}, and run {}",
-                [setting("source.key"), resnapshot()],
+                [setting("source.key"), resnapshot_of(view)],
             ),
-            Self::TooManyDuplicates(object) => too_many_duplicates(object).advise_with(
+            Self::TooManyDuplicates { object, view } => too_many_duplicates(object).advise_with(
                 "choose columns in {} that identify a row, and run {}",
-                [setting("source.key"), resnapshot()],
+                [setting("source.key"), resnapshot_of(view)],
             ),
             Self::AwaitingUniqueKeys(object) => too_many_duplicates(object)
                 .advise("remove the duplicates, and the sink then reads it again"),
-            Self::DuplicateNotFound(object) => Message::new(format!(
+            Self::DuplicateNotFound { object, view } => Message::new(format!(
                 "a query of {object} lacks the rows of a duplicated key"
             ))
             .advise_with(
                 "check that its key is deterministic, and run {}",
-                [resnapshot()],
+                [resnapshot_of(view)],
             ),
             Self::Refreshed(object) => {
                 Message::new(format!("{object} was refreshed while its snapshot started"))

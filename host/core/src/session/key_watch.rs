@@ -428,7 +428,10 @@ impl KeyWatch {
     }
 
     fn overflow(&self) -> SessionError {
-        SessionError::TooManyDuplicates(self.object.name())
+        SessionError::TooManyDuplicates {
+            object: self.object.name(),
+            view: self.view.name.clone(),
+        }
     }
 
     fn invalid(&self, column: &str, ty: &str) -> SessionError {

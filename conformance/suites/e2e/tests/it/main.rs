@@ -41,6 +41,7 @@ mod postgres_sessions;
 mod postgres_shared;
 mod proof;
 mod queues;
+mod quiet_starts;
 mod quota;
 mod recipes;
 mod redis;

@@ -339,7 +339,10 @@ impl Lookup {
             self.filter = Filter::Range { index: 0, count: 1 };
             self.start(self.time, cx);
         } else {
-            let error = SessionError::DuplicateNotFound(self.name.clone());
+            let error = SessionError::DuplicateNotFound {
+                object: self.name.clone(),
+                view: self.view.name.clone(),
+            };
             return Err(SourceError::Temporary(error));
         }
         Ok(())
@@ -351,7 +354,13 @@ impl Lookup {
         match &mut self.filter {
             Filter::Keys if self.pass.len() > 1 => self.max_keys = self.pass.len().div_ceil(2),
             Filter::Range { count, .. } if *count < RANGE_BITMAP_BYTES => *count *= 2,
-            _ => return Err(SessionError::TooManyDuplicates(self.name.clone()).into()),
+            _ => {
+                let error = SessionError::TooManyDuplicates {
+                    object: self.name.clone(),
+                    view: self.view.name.clone(),
+                };
+                return Err(error.into());
+            }
         }
         self.start(self.time, cx);
         Ok(())

@@ -305,7 +305,7 @@ fn a_lookup_that_finds_nothing_reads_all_buckets_and_never_deletes() {
         let Some(Err(SourceError::Temporary(error))) = responses.last() else {
             panic!("{responses:?}");
         };
-        assert!(matches!(error, SessionError::DuplicateNotFound(_)));
+        assert!(matches!(error, SessionError::DuplicateNotFound { .. }));
         assert!(script.delivered.is_empty());
     }
 
@@ -328,7 +328,7 @@ fn the_limit_counts_only_the_keys_that_are_duplicated_at_one_time() {
     }
     assert!(script.watch.pauses(SUBSCRIPTION) && !script.watch.pauses(LOOKUP));
     let error = script.transitions(14, "1", &keys[2..]).unwrap_err();
-    assert!(matches!(error, SessionError::TooManyDuplicates(_)));
+    assert!(matches!(error, SessionError::TooManyDuplicates { .. }));
 }
 
 #[test]

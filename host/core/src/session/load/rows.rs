@@ -77,7 +77,7 @@ impl Load {
                 continue;
             }
             if is_violation {
-                check_violation(open, at, config)?;
+                check_violation(open, at, view, config)?;
                 if !self.plan.counts_first {
                     return Err(recount());
                 }

@@ -9,6 +9,10 @@ use crate::scan::Scan;
 use crate::session::{Context, Now};
 use crate::types::Timestamp;
 
+/// A read whose history expires within this time cannot wait for the budget. That is usual after an
+/// overlapping restart, where only the previous worker has held the history.
+const MIN_TIME_TO_QUEUE: Duration = Duration::from_secs(1);
+
 /// The measurements from which the size and duration of reads are estimated.
 #[derive(Debug, Default)]
 pub(super) struct Estimates {
@@ -51,6 +55,11 @@ impl ViewStream {
         };
         self.reservation
             .request(bytes, scan_time, false, deadline, cx);
+        if matches!(self.readable, Readable::For(left) if left <= MIN_TIME_TO_QUEUE) {
+            // The request stays, so that later reads wait for this one.
+            self.reservation.grant(cx.now);
+            self.open(cx);
+        }
     }
 
     /// Returns whether a subscription that has not started yet will read the object's history.

@@ -44,7 +44,7 @@ impl Reader {
         row: &Chunk,
         cx: &mut Context,
     ) -> Result<(), SessionError> {
-        check_violation(row, 0, &self.config)?;
+        check_violation(row, 0, &self.views[row.view as usize], &self.config)?;
         self.backlog.withheld_at = row.timestamps.first().copied();
         let view = row.view as usize;
         let violations = match row.op(0) {
@@ -72,7 +72,7 @@ impl Reader {
 
     /// Records a delete that stands for a duplicate of a routed view's own key. The key watch limits their number.
     pub(super) fn report_own_key(&mut self, row: &Chunk) -> Result<(), SessionError> {
-        check_violation(row, 0, &self.config)?;
+        check_violation(row, 0, &self.views[row.view as usize], &self.config)?;
         self.backlog.withheld_at = row.timestamps.first().copied();
         let own_keys = &mut self.streams[row.view as usize].own_keys;
         own_keys
@@ -172,11 +172,13 @@ impl Reader {
 pub(in crate::session) fn check_violation(
     chunk: &Chunk,
     row: usize,
+    view: &View,
     config: &SessionConfig,
 ) -> Result<(), SessionError> {
     if config.on_key_violation == OnKeyViolation::Stall {
         return Err(SessionError::KeyViolation {
             object: config.views[chunk.view as usize].object.clone(),
+            view: view.name.clone(),
             time: chunk.timestamps[row],
         });
     }

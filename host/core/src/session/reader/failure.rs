@@ -36,8 +36,8 @@ impl Reader {
                 return self.wait(wait, error, cx);
             }
             SourceError::Temporary(error) => return self.retry_or_fail(true, error, cx),
-            SourceError::Final(SessionError::TooManyDuplicates(object)) => {
-                return self.await_unique_keys(view, object, cx);
+            SourceError::Final(SessionError::TooManyDuplicates { object, view: name }) => {
+                return self.await_unique_keys(view, name, object, cx);
             }
             SourceError::Final(error) => return Outcome::Failed(error),
         };
@@ -116,7 +116,13 @@ impl Reader {
     /// Handles a view that has too many duplicated keys to track. If the sink can recover with a
     /// resync or a snapshot, the view is reread until few enough duplicates remain, without using
     /// the retry budget. Otherwise the session fails.
-    fn await_unique_keys(&mut self, view: usize, object: String, cx: &mut Context) -> Outcome {
+    fn await_unique_keys(
+        &mut self,
+        view: usize,
+        name: String,
+        object: String,
+        cx: &mut Context,
+    ) -> Outcome {
         let recovery = self.after_history_loss(view);
         let may_reread = matches!(recovery, Recovery::Resync | Recovery::Snapshot)
             && self.config.on_key_violation != OnKeyViolation::Stall;
@@ -124,7 +130,7 @@ impl Reader {
         // A run-once session rereads the view only once, in case the duplicates exist only in its
         // history.
         if !may_reread || (self.context.is_once && !is_new) {
-            return Outcome::Failed(SessionError::TooManyDuplicates(object));
+            return Outcome::Failed(SessionError::TooManyDuplicates { object, view: name });
         }
         let wait = self.retries.backoff(&self.config.retry);
         self.wait(wait, SessionError::AwaitingUniqueKeys(object), cx)

@@ -39,12 +39,8 @@ impl Reader {
         view: usize,
         from: Frontier,
     ) -> Result<Option<Timestamp>, CatalogError> {
-        if let Some(&read_at) = self.expired.interrupted_at.get(&view) {
-            self.forecast().check_repeatable(view, read_at)?;
-            return Ok(Some(read_at));
-        }
-        let has_history = self.forecast().retains(view, from);
-        Ok(has_history.then(|| resume_as_of(from)))
+        let interrupted_at = self.expired.interrupted_at.get(&view).copied();
+        self.forecast().omission_time(view, from, interrupted_at)
     }
 
     /// Binds the omitted snapshots that were being read to their timestamp.

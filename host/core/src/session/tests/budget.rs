@@ -90,9 +90,13 @@ fn a_queued_resume_starts_before_its_retention_runs_out() {
 
 #[test]
 fn history_that_only_a_predecessor_holds_is_read_at_once_and_in_one_piece() {
-    let (mut script, _) = resuming("9000000");
-    assert_eq!(script.on(Event::Timeout), ["QueueSkipped", "release"]);
+    let (mut script, commands) = resuming("9000000");
+    assert!(commands[0].starts_with("reserve "), "{commands:?}");
     assert_eq!(script.source()[0], "declare AS OF 999999");
+    assert!(script.on(Event::Timeout).is_empty());
+    // A grant that arrives later does not start the read again.
+    script.session.handle_reserved(script.now, 0);
+    assert!(script.source().is_empty());
 }
 
 #[test]
