@@ -18,11 +18,23 @@ pub fn recorded(path: &Path) -> Result<Scenario, Failure> {
     read.map_err(|error| Failure::usage("stream", error.to_string()))
 }
 
-/// The built-in scenarios, followed by those in `folders`.
+/// The extensions of scenario files, in any case.
+const EXTENSIONS: [&str; 2] = ["txt", "scenario"];
+
+fn is_scenario(path: &Path) -> bool {
+    let extension = path.extension().unwrap_or_default();
+    (EXTENSIONS.iter()).any(|known| extension.eq_ignore_ascii_case(known))
+}
+
+/// The built-in scenarios, followed by those in `folders`. `warn` gets a line for each folder that also has
+/// other entries.
 ///
 /// # Errors
 /// When a file is unreadable or invalid.
-pub fn load<'a>(folders: impl Iterator<Item = &'a Path>) -> Result<Vec<Scenario>, Failure> {
+pub fn load<'a>(
+    folders: impl Iterator<Item = &'a Path>,
+    warn: impl Fn(&str),
+) -> Result<Vec<Scenario>, Failure> {
     let mut scenarios = Scenario::all();
     for folder in folders {
         let failed = |error: std::io::Error| {
@@ -31,8 +43,18 @@ pub fn load<'a>(folders: impl Iterator<Item = &'a Path>) -> Result<Vec<Scenario>
         let files = std::fs::read_dir(folder).map_err(failed)?;
         let files = files.map(|entry| Ok(entry?.path()));
         let mut files = files.collect::<Result<Vec<_>, _>>().map_err(failed)?;
-        files.retain(|path| path.extension().is_some_and(|extension| extension == "txt"));
         files.sort();
+        let others = files.extract_if(.., |path| !is_scenario(path));
+        let others =
+            others.filter_map(|path| Some(path.file_name()?.to_string_lossy().into_owned()));
+        let others = Vec::from_iter(others.filter(|name| !name.starts_with('.')));
+        if !others.is_empty() {
+            warn(&format!(
+                "only files that end in .txt or .scenario are run, so these entries of {} are not: {}",
+                folder.display(),
+                others.join(", ")
+            ));
+        }
         for path in files {
             let text = input::read_text(&path, input::MAX_GENERATED_FILE).map_err(failed)?;
             let name = path.file_stem().unwrap_or_default().to_string_lossy();

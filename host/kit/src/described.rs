@@ -21,7 +21,7 @@ pub(crate) fn described(call: Call<'_>) -> String {
             };
             format!("{method} {}{query}{body}", cut(url))
         }
-        Call::Postgres { step, sql } => {
+        Call::Postgres { step, sql, .. } => {
             let words: Vec<_> = sql.split_whitespace().collect();
             let parts = words.join(" ");
             let shown = parts.split('\'').enumerate();
@@ -54,6 +54,8 @@ mod tests {
         let postgres = Call::Postgres {
             step: "run",
             sql: "SELECT 'secret',\n  $1",
+            body: b"secret",
+            commits: true,
         };
         assert_eq!(described(postgres), "run SELECT '…', $1");
     }

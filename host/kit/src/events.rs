@@ -57,18 +57,26 @@ struct Mark<'a> {
 const OMITS_DELETIONS: &str =
     "no event reports a deleted row: unless this is intended, the sink loses deletions";
 
-/// Only a note, because some targets require Base64 or compressed bodies.
-pub(crate) const UNREADABLE: &str = "no event contains a value of its row as plain text: the test only \
-                          verified that each batch produced events";
+/// How much a run could verify of a sink's events. A later variant proves more.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum EventCheck {
+    /// The sink stores rows, or the scenario has no change that could be recognised.
+    #[default]
+    NotApplicable,
+    /// No event has a recognisable value, so the run has only verified that each batch produced events.
+    Counted,
+    /// The events were compared with the changes.
+    Compared,
+}
 
 /// Checks that each change was sent with its values, and that the last one of each key came last.
-/// Returns a note for the author about behaviour that may be intended.
+/// Returns how much that has proved, and a note for the author about behaviour that may be intended.
 pub(crate) fn judge(
     scenario: &Scenario,
     envelope: Envelope,
     batches: &[Sent],
     deliveries: &[Delivery],
-) -> Result<Option<&'static str>, Problem> {
+) -> Result<(EventCheck, Option<&'static str>), Problem> {
     let words = words(scenario);
     let words =
         words.map_err(|error| Problem::Unusable(format!("too many rows: {error}").into()))?;
@@ -116,12 +124,15 @@ pub(crate) fn judge(
     if envelope == Envelope::Upsert {
         in_order(&marks)?;
     }
-    if !marks.is_empty() && !marks.iter().any(|mark| mark.is_sent) {
-        return Ok(Some(UNREADABLE));
+    if marks.is_empty() {
+        return Ok((EventCheck::NotApplicable, None));
+    }
+    if !marks.iter().any(|mark| mark.is_sent) {
+        return Ok((EventCheck::Counted, None));
     }
     let mut deletions = marks.iter().filter(|mark| mark.kind == Kind::Deletions);
     let omits = deletions.clone().next().is_some() && deletions.all(|mark| !mark.is_sent);
-    Ok(omits.then_some(OMITS_DELETIONS))
+    Ok((EventCheck::Compared, omits.then_some(OMITS_DELETIONS)))
 }
 
 /// Checks that a kind was sent completely if any of it was attempted.
@@ -279,7 +290,7 @@ mod tests {
     ];
 
     /// Judges a sink that sends these events. One with `!` was not accepted.
-    fn judged(events: Events<'_>) -> Result<Option<&'static str>, Problem> {
+    fn judged(events: Events<'_>) -> Result<(EventCheck, Option<&'static str>), Problem> {
         let scenario = Scenario::parse("s", SCENARIO).expect("a scenario");
         let world = World::new();
         let view = &scenario.views[0];
@@ -306,11 +317,14 @@ mod tests {
 
     #[test]
     fn everything_that_a_sink_sends_of_a_kind_must_arrive() {
-        assert_eq!(judged(ALL).expect("all of it"), None);
+        assert_eq!(
+            judged(ALL).expect("all of it"),
+            (EventCheck::Compared, None)
+        );
         let note = judged([ALL[0], &["pear sixth"], &[]]).expect("no deletions");
-        assert_eq!(note, Some(OMITS_DELETIONS));
+        assert_eq!(note, (EventCheck::Compared, Some(OMITS_DELETIONS)));
         let note = judged([&["cGVhcg=="], &["cGx1bQ=="], &["bGVtb24="]]).expect("in Base64");
-        assert_eq!(note, Some(UNREADABLE));
+        assert_eq!(note, (EventCheck::Counted, None));
         judged([&["pear fourth", "plum fifth"], &["pear sixth"], &[]]).expect("two columns");
         judged([&["pear is new", "plum is new"], &["pear is new"], &[]]).expect("only keys");
         let cases: [(Events<'_>, &str); 5] = [

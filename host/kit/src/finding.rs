@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use serde::{Serialize, Serializer};
 
+use crate::events::EventCheck;
 use crate::rules::Rule;
 
 /// A contract violation that a run has found.
@@ -56,9 +57,18 @@ pub struct Test {
     /// Whether the sink has stopped a run for an acceptable reason, which a note gives.
     #[serde(skip)]
     pub was_stopped: bool,
+    /// The most that one of its runs could verify of the sink's events.
+    #[serde(skip)]
+    pub event_check: EventCheck,
 }
 
 impl Test {
+    /// Whether the test has no finding, but could not have noticed a lost event.
+    #[must_use]
+    pub fn is_unverified(&self) -> bool {
+        self.finding.is_none() && !self.was_stopped && self.event_check == EventCheck::Counted
+    }
+
     /// Whether a run has ended without a finding before its scenario did.
     #[must_use]
     pub fn has_ended_early(&self) -> bool {

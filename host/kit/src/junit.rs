@@ -39,7 +39,7 @@ fn write_case(xml: &mut Writer<Vec<u8>>, sink: &str, test: &Test) -> io::Result<
         ("name", &*sanitize(&test.id)),
         ("time", &*format!("{:.3}", test.took.as_secs_f64())),
     ]);
-    if test.has_ended_early() {
+    if test.has_ended_early() || test.is_unverified() {
         let skipped =
             |xml: &mut Writer<Vec<u8>>| xml.create_element("skipped").write_empty().map(drop);
         return case.write_inner_content(skipped).map(drop);
@@ -83,6 +83,7 @@ mod tests {
             notes: Vec::new(),
             finding,
             was_stopped: false,
+            event_check: crate::EventCheck::default(),
         };
         let finding = Finding {
             id: "a@1".into(),

@@ -32,7 +32,7 @@ pub(crate) enum Strike {
 /// A request that was answered, for sinks that send events.
 #[derive(Clone, Debug)]
 pub(crate) struct Delivery {
-    /// URL and body.
+    /// The URL and the body, or the statements or commands with their parameters.
     pub(crate) text: Arc<str>,
     pub(crate) is_accepted: bool,
 }
@@ -64,6 +64,8 @@ pub(crate) struct Log {
     warnings: Vec<(Hazard, String)>,
     /// The last exception, unless a write has succeeded since.
     pub(crate) traceback: Vec<String>,
+    /// The error response that has last made a call fail, unless a write has succeeded since.
+    pub(crate) response: Option<String>,
     /// All checkpoints that the host has given to the sink.
     pub(crate) checkpoints: HashSet<String>,
     /// The checkpoints that the sink has returned.
@@ -187,6 +189,15 @@ impl Record {
 }
 
 impl Log {
+    /// Takes the response and the exception that explain the last failure of a call.
+    pub(crate) fn take_failure_details(&mut self) -> Vec<String> {
+        let response = self.response.take();
+        response
+            .into_iter()
+            .chain(self.traceback.drain(..))
+            .collect()
+    }
+
     pub(crate) fn note(&mut self, line: String) {
         if self.lines.len() == LINES {
             self.lines.remove(LINES / 2);

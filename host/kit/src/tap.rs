@@ -57,6 +57,8 @@ struct Request {
     number: u64,
     text: String,
     body: Arc<str>,
+    /// Whether the target keeps the body if the call succeeds. That is false within a transaction.
+    is_durable: bool,
     fault: Option<Fault>,
     response: Option<Body>,
 }
@@ -195,6 +197,7 @@ impl Interposer for Tap {
                 number,
                 text: described(call),
                 body: Arc::default(),
+                is_durable: false,
                 fault: None,
                 response: None,
             });
@@ -229,7 +232,7 @@ impl Interposer for Tap {
                 let decoded = pubsub_data(url, body).unwrap_or_default();
                 format!("{url}\n{}{decoded}", String::from_utf8_lossy(body)).into()
             }
-            Call::Other { body, .. } if self.record.keeps_bodies => {
+            Call::Postgres { body, .. } | Call::Other { body, .. } if self.record.keeps_bodies => {
                 String::from_utf8_lossy(body).into()
             }
             _ => Arc::default(),
@@ -238,6 +241,7 @@ impl Interposer for Tap {
             number,
             text,
             body,
+            is_durable: !matches!(call, Call::Postgres { commits: false, .. }),
             fault,
             response: fault.and_then(|fault| responses::body(fault, call, item_errors)),
         });
@@ -262,6 +266,7 @@ impl Interposer for Tap {
             CallOutcome::Refused => "denied by the host".into(),
         };
         let is_accepted = match request.fault {
+            _ if !request.is_durable => false,
             Some(Fault::AnswerLost) => true,
             Some(Fault::ItemError) => false,
             _ => matches!(ending, CallOutcome::Status(200..=299) | CallOutcome::Done),
@@ -341,6 +346,10 @@ impl Interposer for Tap {
         if !self.is_dead() && self.record.warns(hazard, text) {
             self.note(&format!("warning: {text}"));
         }
+    }
+
+    fn failed_with(&self, response: String) {
+        self.record.log().response = Some(response);
     }
 
     fn traceback(&self, lines: Vec<String>) {

@@ -140,7 +140,7 @@ impl<S: Sink> Sink for Watched<S> {
         let written = self.sink.write(rows, expected, next).await;
         match &written {
             Ok(()) => {
-                self.tap.record.log().traceback.clear();
+                self.tap.record.log().take_failure_details();
                 if has_rows {
                     self.tap.record.activity.record_step(given);
                 }

@@ -76,6 +76,23 @@ pub(crate) struct Evidence {
 }
 
 impl Evidence {
+    /// Describes in one line the response that has caused `error`, if it has a body.
+    pub(crate) fn describe_response(&self, error: &SinkError) -> Option<String> {
+        let (SinkError::Retryable(failure)
+        | SinkError::Permanent(failure)
+        | SinkError::Unknown(failure)
+        | SinkError::Trapped(failure)) = error
+        else {
+            return None;
+        };
+        let exception = self.exception.as_deref().unwrap_or_default();
+        let response = self.responses.cause_of(failure, exception)?;
+        let status = response.status?;
+        let body = Vec::from_iter(response.body.split_whitespace()).join(" ");
+        let line = format!("{} responded with {status}: {body}", response.origin);
+        (!body.is_empty()).then(|| clean(&line, crate::log::TEXT))
+    }
+
     /// Records a failed call, and appends to `error` the target's origin or the command that shows
     /// the details.
     pub(crate) fn record(

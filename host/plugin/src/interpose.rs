@@ -36,6 +36,11 @@ pub enum Call<'a> {
         step: &'static str,
         /// The text of the first statement; empty if there is none.
         sql: &'a str,
+        /// The statements with their parameters, or the copied rows. For a commit, those of its whole
+        /// transaction.
+        body: &'a [u8],
+        /// Whether the step makes `body` durable if it succeeds.
+        commits: bool,
     },
     /// A call of any other capability.
     Other {
@@ -115,6 +120,9 @@ pub trait Interposer: Send + Sync + 'static {
 
     /// Called for each warning of the host about the sink, without a rate limit.
     fn warned(&self, _hazard: Hazard, _text: &str) {}
+
+    /// Called with the target's error response that has made a call fail, which may quote rows.
+    fn failed_with(&self, _response: String) {}
 
     /// Called with the message and traceback of an exception, which may quote rows.
     fn traceback(&self, _lines: Vec<String>) {}

@@ -17,7 +17,7 @@ struct Guest {
     component: &'static str,
 }
 
-const GUESTS: [Guest; 22] = [
+const GUESTS: [Guest; 26] = [
     Guest {
         package: "declared-sink",
         component: "declared",
@@ -87,6 +87,22 @@ const GUESTS: [Guest; 22] = [
         component: "events",
     },
     Guest {
+        package: "lossy-convergent-sink",
+        component: "lossy-convergent",
+    },
+    Guest {
+        package: "lossy-events-sink",
+        component: "lossy-events",
+    },
+    Guest {
+        package: "lossy-leased-sink",
+        component: "lossy-leased",
+    },
+    Guest {
+        package: "lossy-transactional-sink",
+        component: "lossy-transactional",
+    },
+    Guest {
         package: "relay-sink",
         component: "relay",
     },
@@ -123,11 +139,15 @@ const UNOPTIMISED: [&str; 6] = [
 
 /// No benchmark runs these sinks. Less optimisation of the final link shortens their build, and they still
 /// share the compiled dependencies of the others.
-const FIXTURES: [&str; 9] = [
+const FIXTURES: [&str; 13] = [
     "broken-events-sink",
     "broken-sink",
     "declared-sink",
     "events-sink",
+    "lossy-convergent-sink",
+    "lossy-events-sink",
+    "lossy-leased-sink",
+    "lossy-transactional-sink",
     "relay-sink",
     "statements-sink",
     "thief-sink",

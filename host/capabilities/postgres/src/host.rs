@@ -8,7 +8,7 @@ use wasmtime::component::{HasData, Resource};
 use crate::bindings::wire;
 use crate::client::PostgresClient;
 use crate::error::PostgresError;
-use crate::faults::through;
+use crate::faults::{Step, body, through};
 use crate::transaction::Transaction;
 use mz_sink_sandbox::budget::Held;
 use mz_sink_sandbox::{HostState, Limit, Reporter};
@@ -19,6 +19,8 @@ use mz_sink_sandbox::{HostState, Limit, Reporter};
 pub struct Transactions {
     open: HashMap<u32, Transaction>,
     copies: HashMap<u32, u32>,
+    /// What each open transaction has sent. Recorded only for an interposer.
+    uncommitted: HashMap<u32, Vec<u8>>,
 }
 
 impl Transactions {
@@ -28,6 +30,12 @@ impl Transactions {
 
     fn take(&mut self, handle: u32) -> Result<Transaction, PostgresError> {
         self.open.remove(&handle).ok_or_else(over)
+    }
+
+    fn record_sent(&mut self, handle: u32, body: &[u8]) {
+        if !body.is_empty() {
+            self.uncommitted.entry(handle).or_default().extend(body);
+        }
     }
 
     /// Forgets a transaction whose connection was lost.
@@ -77,7 +85,13 @@ impl PostgresHost<'_> {
         }
         let interposer = self.host.interposer();
         let begun = self.client.begin(connection);
-        let transaction = through(&interposer, "begin", "", PostgresError::Lost, begun).await?;
+        let transaction = through(
+            &interposer,
+            Step::named("begin"),
+            PostgresError::Lost,
+            begun,
+        )
+        .await?;
         let handle = self.host.new_handle()?;
         self.transactions.open.insert(handle, transaction);
         Ok(handle)
@@ -87,7 +101,11 @@ impl PostgresHost<'_> {
         let interposer = self.host.interposer();
         self.host.budget().usage().traffic.record_mutation();
         let begun = self.transactions.of(transaction)?.copy_in(sql);
-        let begun = through(&interposer, "copy", sql, PostgresError::Lost, begun).await;
+        let step = Step {
+            sql,
+            ..Step::named("copy")
+        };
+        let begun = through(&interposer, step, PostgresError::Lost, begun).await;
         self.transactions.checked(transaction, begun)?;
         let handle = self.host.new_handle()?;
         self.transactions.copies.insert(handle, transaction);
@@ -100,8 +118,20 @@ impl PostgresHost<'_> {
         let transaction = self.transactions.of_copy(copy)?;
         match permit {
             Ok(permit) => {
+                let body = interposer
+                    .as_ref()
+                    .map(|_| data.clone())
+                    .unwrap_or_default();
+                let step = Step {
+                    body: &body,
+                    ..Step::named("copied rows")
+                };
                 let sent = transaction.copy(Held::new(permit, data));
-                through(&interposer, "copied rows", "", PostgresError::Lost, sent).await
+                through(&interposer, step, PostgresError::Lost, sent).await?;
+                if let Some(&transaction) = self.transactions.copies.get(&copy) {
+                    self.transactions.record_sent(transaction, &body);
+                }
+                Ok(())
             }
             Err(exceeded) => Err(transaction.give_up(exceeded)),
         }
@@ -153,9 +183,16 @@ impl wire::Host for PostgresHost<'_> {
         let interposer = self.host.interposer();
         let sql = interposer.as_ref().map(|_| statement.sql.clone());
         let sql = sql.unwrap_or_default();
+        let body = body(&interposer, std::slice::from_ref(&statement));
+        let step = Step {
+            name: "run",
+            sql: &sql,
+            body: &body,
+            commits: true,
+        };
         let ran = client.run(&connection, statement, budget);
         let in_doubt = PostgresError::OutcomeUnknown;
-        let outcome = through(&interposer, "run", &sql, in_doubt, ran).await;
+        let outcome = through(&interposer, step, in_doubt, ran).await;
         let outcome = outcome.map(|outcome| self.host.hand_over(outcome));
         self.reply(outcome)
     }
@@ -171,14 +208,29 @@ impl wire::HostTransaction for PostgresHost<'_> {
             self.host.flush_rejections()?;
         }
         let interposer = self.host.interposer();
+        let mut body = body(&interposer, &statements);
+        let commits = interposer.is_some() && statements.iter().any(is_commit);
+        if commits {
+            let earlier = self.transactions.uncommitted.remove(&transaction.rep());
+            body.extend(earlier.unwrap_or_default());
+        }
         let outcomes = match self.transactions.of(transaction.rep()) {
             Ok(transaction) => {
                 let sql = statements.first().map_or("", |first| &first.sql);
                 let ran = transaction.run(&statements, self.host.budget());
-                through(&interposer, "run", sql, PostgresError::Lost, ran).await
+                let step = Step {
+                    name: "run",
+                    sql,
+                    body: &body,
+                    commits,
+                };
+                through(&interposer, step, PostgresError::Lost, ran).await
             }
             Err(over) => Err(over),
         };
+        if outcomes.is_ok() && !commits {
+            self.transactions.record_sent(transaction.rep(), &body);
+        }
         let outcomes = self.transactions.checked(transaction.rep(), outcomes);
         let outcomes = outcomes.map(|outcomes| self.outcomes(outcomes));
         self.reply(outcomes)
@@ -196,10 +248,17 @@ impl wire::HostTransaction for PostgresHost<'_> {
     async fn commit(&mut self, transaction: Resource<wire::Transaction>) -> HostResult<()> {
         self.host.flush_rejections()?;
         let interposer = self.host.interposer();
+        let body = self.transactions.uncommitted.remove(&transaction.rep());
+        let body = body.unwrap_or_default();
         let committed = match self.transactions.take(transaction.rep()) {
             Ok(transaction) => {
                 let in_doubt = PostgresError::OutcomeUnknown;
-                through(&interposer, "commit", "", in_doubt, transaction.commit()).await
+                let step = Step {
+                    body: &body,
+                    commits: true,
+                    ..Step::named("commit")
+                };
+                through(&interposer, step, in_doubt, transaction.commit()).await
             }
             Err(over) => Err(over),
         };
@@ -211,7 +270,13 @@ impl wire::HostTransaction for PostgresHost<'_> {
         let rolled_back = match self.transactions.take(transaction.rep()) {
             Ok(transaction) => {
                 let ended = transaction.rollback();
-                through(&interposer, "rollback", "", PostgresError::Lost, ended).await
+                through(
+                    &interposer,
+                    Step::named("rollback"),
+                    PostgresError::Lost,
+                    ended,
+                )
+                .await
             }
             Err(over) => Err(over),
         };
@@ -220,6 +285,7 @@ impl wire::HostTransaction for PostgresHost<'_> {
 
     fn drop(&mut self, transaction: Resource<wire::Transaction>) -> wasmtime::Result<()> {
         self.transactions.open.remove(&transaction.rep());
+        self.transactions.uncommitted.remove(&transaction.rep());
         self.host.drop_handle();
         Ok(())
     }
@@ -244,7 +310,13 @@ impl wire::HostCopyStream for PostgresHost<'_> {
         let rows = match self.transactions.of_copy(copy.rep()) {
             Ok(transaction) => {
                 let ended = transaction.finish_copy();
-                through(&interposer, "end of copy", "", PostgresError::Lost, ended).await
+                through(
+                    &interposer,
+                    Step::named("end of copy"),
+                    PostgresError::Lost,
+                    ended,
+                )
+                .await
             }
             Err(over) => Err(over),
         };
@@ -260,6 +332,12 @@ impl wire::HostCopyStream for PostgresHost<'_> {
         self.host.drop_handle();
         Ok(())
     }
+}
+
+fn is_commit(statement: &wire::Statement) -> bool {
+    let mut words = statement.sql.trim_start().split([' ', ';', '\n']);
+    let first = words.next().unwrap_or_default();
+    first.eq_ignore_ascii_case("COMMIT") || first.eq_ignore_ascii_case("END")
 }
 
 /// Whether a statement within a transaction could be a `COMMIT`, or end the transaction in another way.

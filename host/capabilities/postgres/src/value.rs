@@ -1,5 +1,6 @@
 //! Parameters and results, as PostgreSQL sends them.
 
+use std::borrow::Cow;
 use std::error::Error;
 
 use tokio_postgres::Row;
@@ -27,6 +28,19 @@ impl Param<'_> {
             _ => Type::UNKNOWN,
         }
     }
+
+    /// The bytes that are sent, or `None` for NULL.
+    pub(super) fn bytes(&self) -> Option<Cow<'_, [u8]>> {
+        Some(match self.0 {
+            Value::Null => return None,
+            Value::Boolean(value) => Cow::Borrowed(if *value { b"t" } else { b"f" }),
+            Value::Int(value) => value.to_string().into_bytes().into(),
+            // The shortest text that gives the same number again; `inf` and `NaN` are understood.
+            Value::Float(value) => value.to_string().into_bytes().into(),
+            Value::Text(text) => text.as_bytes().into(),
+            Value::Bytes(bytes) => bytes.into(),
+        })
+    }
 }
 
 // `ToSql` requires `Debug`. Parameters hold row values, which must not be shown.
@@ -38,15 +52,10 @@ impl std::fmt::Debug for Param<'_> {
 
 impl ToSql for Param<'_> {
     fn to_sql(&self, _: &Type, out: &mut BytesMut) -> Result<IsNull, Box<dyn Error + Sync + Send>> {
-        match self.0 {
-            Value::Null => return Ok(IsNull::Yes),
-            Value::Boolean(value) => out.extend_from_slice(if *value { b"t" } else { b"f" }),
-            Value::Int(value) => out.extend_from_slice(value.to_string().as_bytes()),
-            // The shortest text that gives the same number again; `inf` and `NaN` are understood.
-            Value::Float(value) => out.extend_from_slice(value.to_string().as_bytes()),
-            Value::Text(text) => out.extend_from_slice(text.as_bytes()),
-            Value::Bytes(bytes) => out.extend_from_slice(bytes),
-        }
+        let Some(bytes) = self.bytes() else {
+            return Ok(IsNull::Yes);
+        };
+        out.extend_from_slice(&bytes);
         Ok(IsNull::No)
     }
 

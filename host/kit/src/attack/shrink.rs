@@ -1,14 +1,17 @@
 //! Shrinks a failing scenario, as long as it still breaks the same rule.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 use super::Arena;
 use crate::fault::Point;
 use crate::problem::Diagnosis;
+use crate::rules::IN_TIME;
 use crate::scenario::{Scenario, Step};
 use crate::target::Target;
 
-/// The time limit for shrinking one finding.
+/// The time after which no further candidate of a finding is played.
 const TIME: Duration = Duration::from_secs(5);
 
 /// A diagnosis, and the trace of its run.
@@ -21,6 +24,10 @@ pub(crate) async fn shrink<T: Target>(
     points: &[Point],
     first: Shown,
 ) -> (Scenario, Diagnosis, Vec<String>) {
+    // Each failing candidate would wait for a time limit again.
+    if *first.0.rule == IN_TIME {
+        return (scenario.clone(), first.0, first.1);
+    }
     let until = Instant::now() + TIME;
     let mut small = scenario.clone();
     let mut shown = first;
@@ -63,9 +70,8 @@ async fn again<T: Target>(
     if Instant::now() >= until {
         return None;
     }
-    let left = until.saturating_duration_since(Instant::now());
-    let played = tokio::time::timeout(left, arena.play(scenario, points)).await;
-    let mut played = played.ok()?;
+    // A run that has started must finish, or it would not clean up.
+    let mut played = arena.play(scenario, points).await;
     let found = played.diagnose(scenario, points)?;
     (found.rule == diagnosis.rule).then_some((found, played.trace))
 }

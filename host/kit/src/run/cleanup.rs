@@ -10,7 +10,7 @@ use crate::target::Target;
 
 impl<T: Target> Run<'_, T> {
     /// Returns what is still in the target, if anything.
-    pub(super) async fn clean_up(&mut self) -> Option<Leftover> {
+    pub(super) async fn clean_up(&mut self, has_failed: bool) -> Option<Leftover> {
         if let Some(worker) = self.worker.take() {
             worker.kill().await;
         }
@@ -23,7 +23,7 @@ impl<T: Target> Run<'_, T> {
         if self.target.is_leased() {
             self.config.views.append(&mut self.removed_views);
         }
-        let is_retired = self.retire().await;
+        let is_retired = self.retire(has_failed).await;
         let views = self.views().await.unwrap_or_default();
         let is_cleaned = self.target.clean(&self.place, &views).await;
         // The short form retires with `clear`, which need not drop what it has emptied.
@@ -54,7 +54,7 @@ impl<T: Target> Run<'_, T> {
         })
     }
 
-    async fn retire(&mut self) -> bool {
+    async fn retire(&mut self, has_failed: bool) -> bool {
         // As under `retire`, a target that is configured as shared is never cleared.
         if self.target.schema_policy().shares_target() {
             return false;
@@ -65,8 +65,9 @@ impl<T: Target> Run<'_, T> {
         let Some(mut sink) = self.instance(None).ok() else {
             return false;
         };
-        // The checkpoint says that the target is shared, but this one belongs to the run.
-        if self.scenario.is_shared {
+        // `retire` keeps the data if the checkpoint says that the target is shared, or if no worker has
+        // claimed it. This target belongs to the run.
+        if self.scenario.is_shared || (has_failed && self.target.is_leased()) {
             let Ok(views) = self.views().await else {
                 return false;
             };

@@ -13,7 +13,7 @@ use mz_sink_message::{Message, Part, fill};
 use mz_sink_sandbox::Hazard;
 
 use super::{Problem, Run, Target, When};
-use crate::events;
+use crate::events::{self, EventCheck};
 use crate::materialize::Move;
 use crate::problem::Diagnosis;
 use crate::record::Log;
@@ -28,9 +28,6 @@ const TRIES: usize = 5;
 
 /// How many characters of a value are shown.
 const VALUE: usize = 40;
-
-const NEEDS_UNIQUE_VALUES: &str = "events were only counted, because none has a value that is unique to \
-    its row: send the key or a text column, and put {n} into any samples of that column";
 
 impl<T: Target> Run<'_, T> {
     /// Compares the target with the views. After a crash, a target without transactions may have rows
@@ -102,17 +99,23 @@ impl<T: Target> Run<'_, T> {
         let mut deliveries = self.record.log().deliveries.clone();
         deliveries.truncate(self.delivered);
         let envelope = self.target.facts().envelope;
-        let note = events::judge(self.scenario, envelope, &batches, &deliveries)?;
-        if note == Some(events::UNREADABLE) && !self.target.declared_tables().is_empty() {
-            if self.record.warning(Hazard::RequestFailed).is_some() {
-                let text =
-                    "the sink ignored a failed request, and no value shows that its event arrived";
-                return Err(Problem::NotSent(vec![text.into()]));
-            }
-            let name = &self.scenario.name;
-            self.notes.push(format!("{name}: {NEEDS_UNIQUE_VALUES}"));
-            return Ok(());
+        let (check, note) = events::judge(self.scenario, envelope, &batches, &deliveries)?;
+        let is_declared = !self.target.declared_tables().is_empty();
+        if check == EventCheck::Counted
+            && is_declared
+            && self.record.warning(Hazard::RequestFailed).is_some()
+        {
+            let text =
+                "the sink ignored a failed request, and no value shows that its event arrived";
+            return Err(Problem::NotSent(vec![text.into()]));
         }
+        // Declared columns and their samples can leave every scenario without a recognisable value.
+        let has_changes = batches.iter().any(|batch| !batch.moves.is_empty());
+        self.event_check = if is_declared && has_changes {
+            check.max(EventCheck::Counted)
+        } else {
+            check
+        };
         self.notes.extend(note.map(str::to_owned));
         Ok(())
     }
@@ -274,7 +277,10 @@ impl<T: Target> Run<'_, T> {
         } else {
             exception.join(" ")
         };
-        let message = Message::new(format!("{text}: {cause}"));
+        let mut message = Message::new(format!("{text}: {cause}"));
+        if let Some(response) = log.response.as_ref().filter(|_| !self.scenario.is_recorded) {
+            message = message.append(format!("; {response}"));
+        }
         Problem::Unusable(message.advise_parts(remedy))
     }
 

@@ -8,6 +8,7 @@ use mz_sink_core::types::Guarantee;
 use mz_sink_sandbox::Hazard;
 
 use super::Run;
+use crate::events::EventCheck;
 use crate::fault::{Fault, Point};
 use crate::finding::Leftover;
 use crate::problem::{Diagnosis, Problem, diagnose};
@@ -38,15 +39,17 @@ pub(crate) struct Played {
     pub(crate) caveats: Vec<&'static str>,
     /// Whether the sink has stopped the run for an acceptable reason.
     pub(crate) was_stopped: bool,
-    /// The exception that ended the run. Empty for recorded scenarios, whose rows are real.
-    traceback: Vec<String>,
+    pub(crate) event_check: EventCheck,
+    /// The response and the exception that ended the run. Empty for recorded scenarios, whose rows are
+    /// real.
+    failure_details: Vec<String>,
 }
 
 impl Played {
     /// Takes the problem, and says which rule it breaks.
     pub(crate) fn diagnose(&mut self, scenario: &Scenario, points: &[Point]) -> Option<Diagnosis> {
         let mut diagnosis = diagnose(scenario, points, self.problem.take()?);
-        diagnosis.details.append(&mut self.traceback);
+        diagnosis.details.append(&mut self.failure_details);
         Some(diagnosis)
     }
 
@@ -73,7 +76,8 @@ pub(crate) async fn play<T: Target>(
         record.exempt = &[Fault::Late, Fault::Stale];
     }
     let mut notes = Vec::new();
-    let mut traceback = Vec::new();
+    let mut failure_details = Vec::new();
+    let mut event_check = EventCheck::default();
     let mut leftover = None;
     let problem = match target.place(run).await {
         Err(reason) => Err(Problem::Unusable(reason.into())),
@@ -81,15 +85,19 @@ pub(crate) async fn play<T: Target>(
             let mut run = Run::new(target, place, scenario, record.clone(), strikes);
             let result = run.whole().await;
             let problem = run.verdict(result);
-            traceback = std::mem::take(&mut record.log().traceback);
-            leftover = run.clean_up().await;
+            failure_details = record.log().take_failure_details();
+            event_check = run.event_check;
+            leftover = run.clean_up(problem.is_err()).await;
             notes = std::mem::take(&mut run.notes);
             problem
         }
     };
-    let has_failed = matches!(problem, Err(Problem::Ended(_) | Problem::Crashed { .. }));
+    let has_failed = matches!(
+        problem,
+        Err(Problem::Ended(_) | Problem::Crashed { .. } | Problem::Stuck)
+    );
     if !has_failed || scenario.is_recorded {
-        traceback.clear();
+        failure_details.clear();
     }
     let ignores_failure = problem.is_ok() && record.warning(Hazard::RequestFailed).is_some();
     let caveats = Vec::from_iter(ignores_failure.then_some(IGNORES_FAILURE));
@@ -106,6 +114,7 @@ pub(crate) async fn play<T: Target>(
         leftover,
         caveats,
         was_stopped: false,
-        traceback,
+        event_check,
+        failure_details,
     }
 }

@@ -57,6 +57,11 @@ impl PluginSink {
         evidence: Evidence,
         mut result: Result<T, SinkError>,
     ) -> Result<T, SinkError> {
+        if let (Some(interposer), Err(error)) = (&self.account.interposer, &result)
+            && let Some(response) = evidence.describe_response(error)
+        {
+            interposer.failed_with(response);
+        }
         match (self.recorder.as_deref(), &mut result) {
             (Some(recorder), Ok(_)) => recorder.succeeded(call),
             (Some(recorder), Err(error)) => evidence.record(recorder, call, error),

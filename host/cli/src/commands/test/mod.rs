@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use mz_sink_devtools::{Emulation, SinkUnderTest, scenarios, watch};
-use mz_sink_kit::{Options, Progress, Scenario, Selection, Test, Unusable};
+use mz_sink_kit::{EventCheck, Options, Progress, Scenario, Selection, Test, Unusable};
 use mz_sink_project::{Candidate, quoted};
 use mz_sink_runtime::scaffold::Overrides;
 use mz_sink_runtime::{Failure, load, random_seed};
@@ -59,6 +59,9 @@ pub struct Arguments {
     /// Stop at the first failure.
     #[arg(long)]
     fail_fast: bool,
+    /// Pass an event sink even if none of its events can be compared with their rows.
+    #[arg(long)]
+    allow_unverified: bool,
     /// Print one JSON object.
     #[arg(long)]
     json: bool,
@@ -145,7 +148,8 @@ fn once(arguments: &Arguments) -> Result<(), Failure> {
             Unusable::Selection(text) => Failure::usage("arguments", text),
             Unusable::Target(text) => Failure::usage("target", text),
         })
-    })?;
+    });
+    let tests = tests.inspect_err(|_| shown.leftovers())?;
     if tests.is_empty() {
         return Err(
             Failure::usage("arguments", "no tests match these arguments")
@@ -157,7 +161,25 @@ fn once(arguments: &Arguments) -> Result<(), Failure> {
         let failed = |error| Failure::failed("output", format!("{}: {error}", path.display()));
         written.map_err(failed)?;
     }
-    shown.end(&arguments.command(), &tests)
+    shown.end(&arguments.command(), &tests)?;
+    if arguments.allow_unverified {
+        return Ok(());
+    }
+    require_compared_events(&tests)
+}
+
+/// Fails if the sink has sent events, but no test could have noticed that one was lost.
+fn require_compared_events(tests: &[Test]) -> Result<(), Failure> {
+    let best = tests.iter().map(|test| test.event_check).max();
+    if best != Some(EventCheck::Counted) {
+        return Ok(());
+    }
+    let problem = "no event could be compared with its row, so the test cannot tell whether the sink \
+                   loses events";
+    Err(Failure::usage("unverified", problem).advise(
+        "send the key or a text column unencoded, and put {n} into any samples of that column. If \
+         the target needs encoded events, test their delivery yourself, and pass --allow-unverified",
+    ))
 }
 
 /// The component and its configuration file. A project is built first, and the component is then the
@@ -199,5 +221,8 @@ fn scenarios(arguments: &Arguments, own: Option<&Path>) -> Result<Vec<Scenario>,
     if let Some(path) = &arguments.stream {
         return Ok(vec![scenarios::recorded(path)?]);
     }
-    scenarios::load(arguments.scenarios.as_deref().into_iter().chain(own))
+    let folders = arguments.scenarios.as_deref().into_iter().chain(own);
+    scenarios::load(folders, |line| {
+        output::tell(&format!("warning: {}", output::one_line(line)));
+    })
 }

@@ -27,6 +27,9 @@ const TRACE: usize = 40;
 /// Names of leftover views that are shown.
 const LEFTOVERS: usize = 10;
 
+const UNVERIFIED: &str = "some tests could only verify that each batch produced events, because no \
+    event had a word or a long number that is unique to its row";
+
 /// What is shown of one test.
 pub(super) struct Shown {
     is_json: bool,
@@ -81,7 +84,7 @@ impl Shown {
             return;
         }
         let result = match &test.finding {
-            None if test.has_ended_early() => "part",
+            None if test.has_ended_early() || test.is_unverified() => "part",
             None => "ok  ",
             Some(_) => "FAIL",
         };
@@ -104,6 +107,13 @@ impl Shown {
         let _ = output::print(&line);
     }
 
+    /// Lists what is still in the target, after an error has ended the test.
+    pub(super) fn leftovers(&self) {
+        for line in left_behind(&self.progress.leftovers()).trim().lines() {
+            output::tell(line);
+        }
+    }
+
     /// The mistakes, each once. `command` repeats a test when `--only` follows.
     pub(super) fn end(&self, command: &str, tests: &[Test]) -> Result<(), Failure> {
         let findings: Vec<_> = tests
@@ -116,11 +126,13 @@ impl Shown {
         let skipped = self.progress.skipped();
         let partial = tests.iter().filter(|test| test.has_ended_early());
         let partial: Vec<_> = partial.map(|test| &test.id).collect();
+        let unverified = tests.iter().filter(|test| test.is_unverified());
+        let unverified: Vec<_> = unverified.map(|test| &test.id).collect();
         if self.is_json {
             let json = serde_json::json!({
                 "tests": tests, "runs": runs, "seconds": (took * 1000.0).round() / 1000.0,
                 "left": leftovers, "skipped": BTreeMap::from_iter(skipped),
-                "ended_early": partial,
+                "ended_early": partial, "unverified": unverified,
             });
             output::print(&output::json(&format!("{json}\n")))?;
         } else {
@@ -135,15 +147,14 @@ impl Shown {
             for note in notes {
                 let _ = write!(text, "\nnote: {}\n", one_line(note));
             }
+            if !unverified.is_empty() {
+                let _ = write!(text, "\nnote: {UNVERIFIED}\n");
+            }
             text += &not_applicable(&skipped);
             text += &left_behind(&leftovers);
             let total = counted(tests.len(), "test", "tests");
             let verdict = match findings.len() {
-                0 if partial.is_empty() => format!("{total} passed"),
-                0 => {
-                    let passed = counted(tests.len() - partial.len(), "test", "tests");
-                    format!("{passed} passed, and {} ended early", partial.len())
-                }
+                0 => passed(tests.len(), partial.len(), unverified.len()),
                 failed => format!("{failed} of {total} failed"),
             };
             let runs = counted(runs, "run", "runs");
@@ -160,6 +171,19 @@ impl Shown {
                 Err(Failure::failed("broken-contract", text))
             }
         }
+    }
+}
+
+/// The verdict on `total` tests without a finding.
+fn passed(total: usize, ended_early: usize, unverified: usize) -> String {
+    let passed = counted(total - ended_early - unverified, "test", "tests");
+    let early = format!("{ended_early} ended early");
+    let counted = format!("{unverified} only counted events");
+    match (ended_early, unverified) {
+        (0, 0) => format!("{passed} passed"),
+        (_, 0) => format!("{passed} passed, and {early}"),
+        (0, _) => format!("{passed} passed, and {counted}"),
+        _ => format!("{passed} passed, {early}, and {counted}"),
     }
 }
 

@@ -27,6 +27,26 @@ async fn scenarios_of_an_author_run_and_results_are_written_for_other_programs()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn no_file_in_a_folder_of_scenarios_is_skipped_silently() {
+    let kit = Kit::new("webhook", "");
+    let folder = kit.file("scenarios");
+    std::fs::create_dir(&folder).unwrap();
+    for name in ["a.scenario", "b.txt", "c.TXT", "d.text", ".hidden"] {
+        let scenario =
+            format!("# From {name}.\nview teas (id bigint) key (id)\nbatch\n+ teas [1]\n");
+        std::fs::write(folder.join(name), scenario).unwrap();
+    }
+    let folder = folder.to_string_lossy();
+    let ended = kit.run(&["--list", "--scenarios", &folder]).await;
+    says(&ended, 0, &["From a.scenario", "From b.txt", "From c.TXT"]);
+    assert!(
+        ended.stderr.ends_with("are not: d.text\n"),
+        "{}",
+        ended.stderr
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the test components"]
 async fn a_recorded_stream_has_other_values_and_can_be_played() {
     let world = World::simulated(materialize_sim::Options::default())

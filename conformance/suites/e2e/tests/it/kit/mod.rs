@@ -5,6 +5,7 @@ mod corpus;
 mod declared_columns;
 mod dev;
 mod files;
+mod lossy;
 mod mistakes;
 mod sinks;
 mod targets;

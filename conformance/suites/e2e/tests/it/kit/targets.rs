@@ -155,3 +155,44 @@ async fn a_short_form_on_a_real_target_explains_its_list_and_its_cleanup() {
     let says = ["`list` failed", "/stores/s?… -> 200", "TypeError"];
     super::says(&ended, 2, &says);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
+async fn the_reason_of_an_error_response_is_shown_unless_the_rows_are_recorded() {
+    const REASON: &str = "responded with 500: no such column";
+    let receiver = event_receiver::Server::start().await.unwrap();
+    receiver.order((0..2000).map(|_| event_receiver::Fault::Refuse {
+        status: 500,
+        header: ("retry-after", "0"),
+        body: "no such\ncolumn",
+    }));
+    let url = receiver.url();
+    let config = format!(
+        "sink_id = 'kit'\nsource = {{ object = 'items', key = ['id'] }}\ngrants.http = ['{url}']\n\
+         sink.url = '{url}/hook'\n"
+    );
+    let kit = Kit::new("events", &config);
+    let scenario = "view items (id bigint) key (id)\nbatch\n+ items [1]\n";
+    std::fs::write(kit.file("one.txt"), scenario).unwrap();
+    let folder = kit.folder.path().to_string_lossy();
+    let findings = kit.findings(&["--scenarios", &folder, "--only=one"]).await;
+    let details = findings[0]["details"].to_string();
+    assert!(details.contains(REASON), "{findings:?}");
+
+    let header = serde_json::json!({
+        "object": "items", "server": "v26", "envelope": "upsert", "key": ["name"], "as_of": "1",
+        "object_columns": [
+            { "name": "name", "type": "text", "type_oid": "25", "type_mod": "-1", "nullable": "f" },
+        ],
+        "result_columns": [
+            { "name": "mz_timestamp" }, { "name": "mz_progressed" }, { "name": "mz_state" },
+            { "name": "name" },
+        ],
+    });
+    let rows = "[\"1\",\"f\",\"upsert\",\"ada\"]\n[\"2\",\"t\",null,null]";
+    let stream = kit.file("recorded.jsonl");
+    std::fs::write(&stream, format!("{header}\n{rows}\n")).unwrap();
+    let ended = kit.run(&["--stream", &stream.to_string_lossy()]).await;
+    super::says(&ended, 1, &["500"]);
+    assert!(!ended.output.contains(REASON), "{}", ended.output);
+}
