@@ -87,6 +87,9 @@ struct Permission<'a> {
     allows: &'static str,
     /// What the configuration grants; `None` when it needs no grant.
     granted: Option<Vec<String>>,
+    /// Whether the sink needs the import only with some settings.
+    #[serde(skip)]
+    is_optional: bool,
 }
 
 fn permissions<'a>(inspection: &'a Inspection, config: Option<&Config>) -> Vec<Permission<'a>> {
@@ -115,6 +118,8 @@ fn permissions<'a>(inspection: &'a Inspection, config: Option<&Config>) -> Vec<P
                 import,
                 allows,
                 granted,
+                is_optional: (inspection.declaration.optional_capabilities.iter())
+                    .any(|optional| optional == name),
             }
         })
         .collect()
@@ -191,6 +196,9 @@ pub(super) fn permissions_text(inspection: &Inspection, config: Option<&Config>)
     for permission in permissions {
         text += &format!("  {:<34} {}\n", permission.import, permission.allows);
         match permission.granted {
+            Some(granted) if granted.is_empty() && permission.is_optional => {
+                text += "      not granted; the sink needs it only with some settings\n";
+            }
             Some(granted) if granted.is_empty() => {
                 text += "      missing: nothing is granted; add `http = [\"https://...\"]` in [grants]\n";
             }

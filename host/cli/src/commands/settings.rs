@@ -83,8 +83,37 @@ fn collect(root: &Value, table: &Value, path: &str, depth: usize, settings: &mut
             name: path.clone(),
         });
         if depth > 0 {
-            collect(root, schema, &format!("{path}."), depth - 1, settings);
+            let (table, suffix) = nested_table(root, schema);
+            collect(
+                root,
+                table,
+                &format!("{path}{suffix}."),
+                depth - 1,
+                settings,
+            );
         }
+    }
+}
+
+/// The schema of the table that a setting holds, and what the path of that table adds to the setting's.
+/// The table can be optional, or be each entry of a list or of a table with free names.
+fn nested_table<'a>(root: &'a Value, schema: &'a Value) -> (&'a Value, &'static str) {
+    let schema = without_null(root, schema);
+    if schema["properties"].is_object() {
+        (schema, "")
+    } else if schema["items"].is_object() {
+        (without_null(root, &schema["items"]), "[N]")
+    } else {
+        (without_null(root, &schema["additionalProperties"]), ".NAME")
+    }
+}
+
+/// Resolves a schema, and removes the alternative that makes it optional.
+fn without_null<'a>(root: &'a Value, schema: &'a Value) -> &'a Value {
+    let schema = resolved(root, schema);
+    match schema["anyOf"].as_array().map(Vec::as_slice) {
+        Some([some, none] | [none, some]) if none["type"] == "null" => resolved(root, some),
+        _ => schema,
     }
 }
 
@@ -223,6 +252,28 @@ mod tests {
   tls       table; optional
   tls.on    boolean; required in its table
   whatever  any value; optional
+";
+        assert_eq!(list(&schema), expected);
+    }
+
+    #[test]
+    fn the_settings_of_each_entry_and_of_an_optional_table_are_listed() {
+        let table = json!({ "$ref": "#/$defs/Table" });
+        let schema = json!({
+            "properties": {
+                "list": { "type": "array", "items": table },
+                "maybe": { "anyOf": [table, { "type": "null" }] },
+                "views": { "type": "object", "additionalProperties": table },
+            },
+            "$defs": { "Table": { "type": "object", "properties": { "key": { "type": "string" } } } },
+        });
+        let expected = "  \
+  list            list of table; optional
+  list[N].key     string; optional
+  maybe           table; optional
+  maybe.key       string; optional
+  views           table of table; optional
+  views.NAME.key  string; optional
 ";
         assert_eq!(list(&schema), expected);
     }

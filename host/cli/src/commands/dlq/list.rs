@@ -40,12 +40,14 @@ pub struct ListArguments {
 
 /// Arguments of `dlq show`.
 #[derive(Args)]
-#[command(allow_missing_positional = true)]
 pub struct ShowArguments {
-    #[arg(value_name = "SINK", help = component::HELP, conflicts_with_all = ["sink", "file"], value_parser = component::argument())]
-    component: Option<ComponentPlace>,
+    // Holds the id if there is only one argument. clap's `allow_missing_positional` would do that, but it
+    // refuses an option between the two.
+    #[arg(value_name = "SINK", help = component::HELP, value_parser = component::argument())]
+    first: Option<ComponentPlace>,
     /// The dead letter's id, or a unique prefix of it.
-    id: String,
+    #[arg(conflicts_with_all = ["sink", "file"])]
+    id: Option<String>,
     #[command(flatten)]
     file: FileArgument,
     #[command(flatten)]
@@ -133,7 +135,14 @@ fn to_row(letter: &DeadLetterSummary) -> [String; 7] {
 /// # Errors
 /// When the file cannot be read, or has no such entry.
 pub fn show(mut arguments: ShowArguments) -> Result<(), Failure> {
-    let named = arguments.component.as_ref();
+    let (named, id) = match (&arguments.first, arguments.id) {
+        (named, Some(id)) => (named.as_ref(), id),
+        (Some(id), None) => (None, id.to_string()),
+        (None, None) => {
+            let failure = Failure::usage("arguments", "the id of a dead letter is missing");
+            return Err(failure.advise("pass an id that `dlq list` shows"));
+        }
+    };
     let file = arguments.file.file.as_deref();
     let filters = &mut Filters::default();
     let intent = Intent::query("dlq show");
@@ -145,9 +154,7 @@ pub fn show(mut arguments: ShowArguments) -> Result<(), Failure> {
             ids.push(letter.id);
             Ok(())
         };
-        target
-            .dead_letters(&filters.selection(&[arguments.id]), add)
-            .await?;
+        target.dead_letters(&filters.selection(&[id]), add).await?;
         for id in ids {
             let value = target.dead_letter(id).await?;
             output::print(&output::json(&format!("{value:#}\n")))?;

@@ -168,8 +168,14 @@ async fn what_is_still_wrong_stays_until_it_is_given_up() {
     let replay = format!("replay COMPONENT --config CONFIG --sink-id {own} --all --yes");
     says(&dlq(&world, &replay).await, 1, "NULL in its key");
     let id = &left["id"].as_str().unwrap()[..8];
-    let shown = dlq(&world, &format!("show {id} --config CONFIG")).await;
-    says(&shown, 0, "no key");
+    for arguments in [
+        format!("show {id} --config CONFIG"),
+        format!("show COMPONENT {id} --config CONFIG"),
+        format!("show COMPONENT --config CONFIG {id}"),
+    ] {
+        says(&dlq(&world, &arguments).await, 0, "no key");
+    }
+    says(&dlq(&world, "show --config CONFIG").await, 2, "dlq list");
     let asked = dlq(&world, &format!("discard {id} --config CONFIG")).await;
     says(&asked, 2, "use --yes");
     let discarded = dlq(&world, &format!("discard {id} --config CONFIG --yes")).await;
