@@ -1,6 +1,7 @@
 //! Compares a deployed sink's target with its views, and repairs rows that differ.
 
 mod cycle;
+mod masked;
 mod pacing;
 mod record;
 mod repair;
@@ -149,7 +150,7 @@ fn compare_views<'a>(
 ) -> Pin<Box<dyn Future<Output = Result<Vec<Verified>, Failure>> + Send + 'a>> {
     Box::pin(async move {
         limits.keeps_duplicated_keys = keeps_duplicated_keys(deployment);
-        limits.max_values = Some(request.max_values);
+        limits.max_values = Some(request.max_values.max(masked::EXAMINED));
         limits.is_leased = deployment.mode().is_leased();
         limits.shares_target = deployment.shares_target();
         let config = &deployment.config;
@@ -163,7 +164,7 @@ fn compare_views<'a>(
             sample: request.sample,
             memory: request.memory_bytes,
             folder: config.buffer.dir.clone().unwrap_or_else(std::env::temp_dir),
-            differences: request.max_differences,
+            differences: request.max_differences.max(masked::LISTED),
             is_transactional: deployment.inspection.guarantee == Guarantee::Transactional,
             rejected: &|visit| drop(dead_letters::for_each(&state.config(), visit)),
         };
@@ -185,6 +186,7 @@ fn compare_views<'a>(
             verified = verified => verified.map_err(failure)?,
             exhausted = crate::machine::memory_exhausted() => return Err(exhausted),
         };
+        masked::check(config, &verified)?;
         for found in &mut verified {
             let is_whole = request.sample >= 1.0 && found.form.left_out().is_empty();
             if has_letters && is_whole && found.counts.is_right() && found.counts.rejected == 0 {
@@ -198,6 +200,7 @@ fn compare_views<'a>(
             let differences = &mut found.differences;
             let rank = |difference: &Difference| (difference.fault, difference.dropped.is_some());
             differences.sort_unstable_by(|a, b| (rank(a), &a.key).cmp(&(rank(b), &b.key)));
+            differences.truncate(request.max_differences);
         }
         Ok(verified)
     })

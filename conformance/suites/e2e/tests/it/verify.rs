@@ -327,3 +327,23 @@ async fn it_ends_when_the_view_changes_faster_than_it_is_read() {
         () = traffic => {}
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_row_that_contains_a_secret_is_not_blamed_on_other_writers() {
+    let component = guest("turbopuffer").unwrap();
+    let secret = format!("'my {}!'", e2e::API_KEY);
+    for row in [format!("('b', {secret})"), format!("({secret}, 'b')")] {
+        let world = World::start().await.unwrap();
+        let table = world.table(&[("k", "text"), ("v", "text")]).await.unwrap();
+        let insert = format!("INSERT INTO {} VALUES ('a', 'a'), {row}", table.name);
+        world.sql(&[&insert]).await.unwrap();
+        let mut host = world.host(&table).unwrap();
+        world.caught_up(&table, &mut host).await.unwrap();
+        for arguments in [&[][..], &["--show=0"], &["--repair", "--yes"]] {
+            let ended = verify(&world, &component, arguments).await;
+            let cause = "contains the value of the secret \"turbopuffer_api_key\"";
+            ended.assert(3, &["error[verify]", cause, "secrets.turbopuffer_api_key"]);
+            assert!(!ended.output.contains("other writers"), "{}", ended.output);
+        }
+    }
+}
