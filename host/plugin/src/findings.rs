@@ -28,6 +28,11 @@ pub(crate) const SUSPICION: &str = "mz:suspicion";
 /// for, separated by spaces.
 pub(crate) const REQUESTED_REJECTIONS: &str = "mz:requested-rejections";
 
+/// The field with which a sink reports that it cannot store NULL in a key column. Its value is the name
+/// of the view, and the field [`COLUMN`] names the column.
+pub(crate) const NULL_KEY: &str = "mz:null-key";
+pub(crate) const COLUMN: &str = "mz:column";
+
 const MAX_CATEGORY_BYTES: usize = 16 << 10;
 const MAX_FINDINGS: usize = 500;
 const MAX_SQL_BYTES: usize = 8 << 10;
@@ -43,6 +48,19 @@ pub struct SinkFinding {
     pub sql: Option<String>,
     /// Whether the user sees the text elsewhere: in the log, or as the error of a call.
     pub is_shown: bool,
+}
+
+/// A problem of the target that matters only if a view has NULL in a key column.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NullKeyRefusal {
+    /// The name of the view.
+    pub view: String,
+    /// The name of the key column.
+    pub column: String,
+    /// Whether such a row stops the sink.
+    pub is_error: bool,
+    /// The problem and its remedy, in the guest's words.
+    pub message: Message,
 }
 
 /// A sink's reason to doubt that its target matches its views.
@@ -66,6 +84,8 @@ struct Lists {
     pending_shared: Vec<String>,
     /// The shared views that `open` has reported.
     shared: Vec<String>,
+    /// The last refusal that the sink has reported for each key column.
+    null_keys: Vec<NullKeyRefusal>,
     /// The last value of [`REQUESTED_REJECTIONS`].
     requested_rejections: String,
     on_suspicion: Option<SuspicionHandler>,
@@ -89,6 +109,15 @@ impl FindingLog {
             sql: is_usable.then(|| sql.to_owned()),
             is_shown: false,
         });
+    }
+
+    pub(crate) fn add_null_key(&self, refusal: NullKeyRefusal) {
+        let refusals = &mut lock(&self.0).null_keys;
+        refusals.retain(|other| other.view != refusal.view || other.column != refusal.column);
+        let bytes = refusal.view.len() + refusal.column.len();
+        if refusals.len() < MAX_FINDINGS && bytes <= MAX_SQL_BYTES {
+            refusals.push(refusal);
+        }
     }
 
     pub(crate) fn add_shared_view(&self, name: &str) {
@@ -160,6 +189,11 @@ impl SinkFindings {
     /// Returns the findings in the order in which the sink has reported them.
     pub fn all(&self) -> Vec<SinkFinding> {
         lock(&self.0.findings.0).current.clone()
+    }
+
+    /// Returns the key columns in which the sink has reported that it cannot store NULL.
+    pub fn null_keys(&self) -> Vec<NullKeyRefusal> {
+        lock(&self.0.findings.0).null_keys.clone()
     }
 
     /// Returns the names of the views that the sink reported as shared when it was last opened.

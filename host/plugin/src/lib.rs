@@ -55,7 +55,7 @@ pub use component::{Inspection, SinkComponent};
 pub use engine::{Engine, EngineOptions, TICK};
 pub use error::LoadError;
 pub use failed_call::{CallFailure, FailureRecorder};
-pub use findings::{SinkFinding, SinkFindings, Suspicion};
+pub use findings::{NullKeyRefusal, SinkFinding, SinkFindings, Suspicion};
 pub use host::{Counts, HostState, Reporter, Weigher};
 pub use host::{Hazard, OpenRequest, RequestId, ResponseHead, Responses, TargetResponse};
 pub use limits::{Exceeded, Limit, Limits, Usage};

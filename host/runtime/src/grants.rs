@@ -16,6 +16,7 @@ use mz_sink_sandbox::{Capability, SetupError};
 
 use crate::Deployment;
 use crate::capabilities::CAPABILITIES;
+pub(crate) use requirements::builtin;
 use requirements::{HttpAccess, Requirement, Target};
 
 /// Stands in for every secret. It is Base64, as some signing rules require.

@@ -95,15 +95,21 @@ impl<H: Host> TableSink<H> {
                     Coverage::FirstStart => self.check_creatable(table),
                     Coverage::Added | Coverage::Changing | Coverage::Unknown => Ok(()),
                 })?);
+                self.report_null_keys(table, view, found)?;
             } else if is_own {
                 let is_table = matches!(found.kind, 'r' | 'p');
                 let may_read =
                     is_table && no_access.is_none() && found.missing_privileges.is_empty();
+                let is_changing = coverage == Coverage::Changing;
                 if is_table && plans {
                     self.plan(at, table, stored_view, found, &mut coverage, findings)?;
                 }
                 let misfits = fit::check(table, view, found);
                 self.inspect_table(table, found, misfits, coverage, may_read, findings)?;
+                // The snapshot of a changing view can give the table another key.
+                if is_table && may_read && !is_changing {
+                    self.report_null_keys(table, view, found)?;
+                }
             }
         }
         // The fix for a foreign key alters its child, which may be any of the tables.

@@ -6,9 +6,10 @@
 
 use mz_sink_guest::convergent::digest;
 use mz_sink_guest::postgres::Statement;
-use mz_sink_guest::{Level, Result};
+use mz_sink_guest::{Level, Result, View};
 
 use crate::catalog::Relation;
+use crate::config::OnViolation;
 use crate::names::quoted;
 use crate::sink::{Host, TableSink};
 use crate::table::Table;
@@ -61,7 +62,7 @@ impl<H: Host> TableSink<H> {
     ) -> Result {
         let table = &self.tables[view];
         let found = self.look(&table.name)?.unwrap_or_else(Relation::absent);
-        if let Some(objection) = self.objection(view, &found)? {
+        if let Some(objection) = self.objection(table, &found)? {
             self.null_keys.insert(view, NullKey::Refused(objection));
             return Ok(());
         }
@@ -92,8 +93,7 @@ impl<H: Host> TableSink<H> {
     }
 
     /// Why the sink leaves the key of its own table as it is, and what the user can do.
-    fn objection(&self, view: usize, found: &Relation) -> Result<Option<String>> {
-        let table = &self.tables[view];
+    fn objection(&self, table: &Table, found: &Relation) -> Result<Option<String>> {
         if !self.holds(Statement::new(HAS_NULLS_NOT_DISTINCT))? {
             return Ok(Some(format!(
                 "that needs PostgreSQL 15. Upgrade the server, or {IN_VIEW}"
@@ -120,33 +120,71 @@ impl<H: Host> TableSink<H> {
     /// The decision of the current write about a NULL in the key of a view, as far as that is known. It is known
     /// in advance for a constraint of the user, where an abandoned write could use up serial ids.
     pub(crate) fn null_key(&self, view: usize) -> Option<NullKey> {
-        let table = &self.tables[view];
-        let found = &self.relations[view];
-        if table.history.is_some() {
-            let remedy = format!("drop its NOT NULL constraint, or {IN_VIEW}");
-            return Some(NullKey::Refused(remedy));
-        }
-        let primary_key = primary_key_on_key(table, found);
-        let is_own = mark::creator(found).is_some()
-            && found.is_owned
-            && (primary_key.is_some() || table.ddl.is_some());
-        if is_own || !found.exists() || table.is_counted {
-            return self.null_keys.get(&view).cloned();
-        }
-        let drop = primary_key.map(|name| format!("DROP CONSTRAINT {}", quoted(name)));
-        let mut indexes = found.indexes.iter();
-        let add = (!indexes.any(|index| index.has_one_null && fit::is_key(table, index)))
-            .then(|| format!("ADD UNIQUE NULLS NOT DISTINCT ({})", table.key_sql()));
-        let nullable = (table.key.iter())
-            .filter(|at| self.views[view].columns[**at].nullable)
-            .map(|at| drop_not_null(&table.columns[*at].sql));
-        Some(NullKey::Refused(format!(
-            "the sink does not change constraints that are yours. Either {IN_VIEW}, or on PostgreSQL 15 \
-             and later, if no foreign key or publication needs the primary key, run ALTER TABLE {} {}",
-            table.sql,
-            Vec::from_iter(drop.into_iter().chain(add).chain(nullable)).join(", ")
-        )))
+        let objection = of_users_key(&self.tables[view], &self.views[view], &self.relations[view]);
+        objection
+            .map(NullKey::Refused)
+            .or_else(|| self.null_keys.get(&view).cloned())
     }
+
+    /// Reports the key columns in which a write would refuse NULL, so that `check` can look for one.
+    pub(crate) fn report_null_keys(&self, table: &Table, view: &View, found: &Relation) -> Result {
+        let is_refused = |at: &&usize| {
+            let column = view.columns.get(**at);
+            column.is_some_and(|column| column.nullable) && !table.columns[**at].is_nullable_key
+        };
+        let columns = Vec::from_iter(table.key.iter().filter(is_refused));
+        let is_new_history = table.history.is_some() && !found.exists();
+        if columns.is_empty() || table.is_counted || is_new_history {
+            return Ok(());
+        }
+        let objection = match of_users_key(table, view, found) {
+            None => self.objection(table, found)?,
+            objection => objection,
+        };
+        let Some(objection) = objection else {
+            return Ok(());
+        };
+        let message = format!("the table {} does not allow that: {objection}", table.sql);
+        let level = match table.on_violation {
+            OnViolation::Stop => Level::Error,
+            OnViolation::Reject => Level::Warn,
+        };
+        for at in columns {
+            let fields = [
+                ("mz:null-key", view.name.as_str()),
+                ("mz:column", view.columns[*at].name.as_str()),
+            ];
+            self.host.log(level, &message, &fields);
+        }
+        Ok(())
+    }
+}
+
+/// Why the sink leaves a key alone that is not its own, and what the user can do. `None` for its own key.
+fn of_users_key(table: &Table, view: &View, found: &Relation) -> Option<String> {
+    if table.history.is_some() {
+        return Some(format!("drop its NOT NULL constraint, or {IN_VIEW}"));
+    }
+    let primary_key = primary_key_on_key(table, found);
+    let is_own = mark::creator(found).is_some()
+        && found.is_owned
+        && (primary_key.is_some() || table.ddl.is_some());
+    if is_own || !found.exists() || table.is_counted {
+        return None;
+    }
+    let drop = primary_key.map(|name| format!("DROP CONSTRAINT {}", quoted(name)));
+    let mut indexes = found.indexes.iter();
+    let add = (!indexes.any(|index| index.has_one_null && fit::is_key(table, index)))
+        .then(|| format!("ADD UNIQUE NULLS NOT DISTINCT ({})", table.key_sql()));
+    let nullable = (table.key.iter())
+        .filter(|at| view.columns[**at].nullable)
+        .map(|at| drop_not_null(&table.columns[*at].sql));
+    Some(format!(
+        "the sink does not change constraints that are yours. Either {IN_VIEW}, or on PostgreSQL 15 \
+         and later, if no foreign key or publication needs the primary key, run ALTER TABLE {} {}",
+        table.sql,
+        Vec::from_iter(drop.into_iter().chain(add).chain(nullable)).join(", ")
+    ))
 }
 
 /// The name of the primary key, if that is on exactly the key of the view.

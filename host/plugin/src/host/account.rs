@@ -10,7 +10,10 @@ use super::Hazard;
 use crate::bindings::materialize::sink::log::Level;
 use crate::budget::Budget;
 use crate::failed_call::GuestTrace;
-use crate::findings::{FINDING, FindingLog, REQUESTED_REJECTIONS, SHARED_VIEW, SUSPICION};
+use crate::findings::{
+    COLUMN, FINDING, FindingLog, NULL_KEY, NullKeyRefusal, REQUESTED_REJECTIONS, SHARED_VIEW,
+    SUSPICION,
+};
 use crate::interpose::Interposed;
 use crate::limits::{Exceeded, Limit, Limits, Usage};
 use crate::log::{GuestLog, REMEDY, TEXT};
@@ -130,6 +133,14 @@ impl Account {
         }
         let remedy = field(REMEDY).map_or("", |(_, remedy)| remedy);
         let line = || Message::new(clean(message, TEXT)).advise_as_guest(&clean(remedy, TEXT));
+        if let (Some((_, view)), Some((_, column))) = (field(NULL_KEY), field(COLUMN)) {
+            return self.findings.add_null_key(NullKeyRefusal {
+                view: view.clone(),
+                column: column.clone(),
+                is_error: matches!(level, Level::Error),
+                message: line(),
+            });
+        }
         match &self.interposer {
             Some(interposer) if remedy.is_empty() => interposer.logged(message),
             Some(interposer) => interposer.logged(&line().to_string()),

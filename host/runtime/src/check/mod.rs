@@ -1,6 +1,7 @@
 //! Preflight checks of a deployment, its source and its target.
 
 mod credentials;
+mod first_commit;
 mod history;
 pub(crate) mod http;
 mod local;
@@ -76,6 +77,7 @@ pub async fn run(
         });
     }
     report.extend(verify::check(deployment, total))?;
+    report.extend(first_commit::checkpoint_size(&forecast, &views))?;
     let of_target = ["target", "checkpoint"];
     let unresolved = "the views could not be resolved";
     let mut resumes = Vec::new();
@@ -84,7 +86,8 @@ pub async fn run(
     } else if views.is_empty() {
         report.skipped(&of_target, unresolved)?;
     } else {
-        resumes = target::check(deployment, &mut forecast, &mut views, report).await?;
+        let source = (!options.skip_data).then_some(&mut source);
+        resumes = target::check(deployment, source, &mut forecast, &mut views, report).await?;
     }
     if views.is_empty() {
         return report.skipped(&["subscribe"], unresolved);

@@ -22,7 +22,7 @@ use crate::failure::Failure;
 use crate::materialize::Materialize;
 
 /// How long to wait for a subscription's first row. A working cluster sends it within this time.
-const FIRST_ROW_TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const FIRST_ROW_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Checks the connection and every configured object. Returns the objects and their views, or
 /// `None` if a run could not use all of them.
@@ -254,7 +254,7 @@ pub(super) async fn probe_subscriptions(
 }
 
 /// Starts a subscription, and returns whether its first row arrives within `FIRST_ROW_TIMEOUT`.
-async fn first_row(
+pub(super) async fn first_row(
     source: &mut Materialize,
     [begin, declare]: &[String; 2],
 ) -> Result<bool, SessionError> {

@@ -11,17 +11,22 @@ use mz_sink_driver::state::{Intent, Opening, SinkState as _};
 use mz_sink_driver::{Sink, open_keeping_keys};
 use mz_sink_message::{Finding, Level, Message, setting};
 
+use super::first_commit;
 use super::report::Report;
 use super::report::failed;
 use super::resume::check_checkpoint;
 use crate::deployment::Deployment;
 use crate::failure::Failure;
+use crate::grants::builtin;
 use crate::ledger::SinkLedger;
+use crate::materialize::Materialize;
 
 /// Opens the sink and checks its target and checkpoint. Returns the frontier from which a run would
-/// resume, if any. `views` then has the keys that a run would use.
+/// resume, if any. `views` then has the keys that a run would use. Without `source`, the checks that read
+/// rows are skipped.
 pub(super) async fn check(
     deployment: &Deployment,
+    mut source: Option<&mut Materialize>,
     forecast: &mut Forecast<'_>,
     views: &mut Vec<View>,
     report: &mut Report,
@@ -61,6 +66,10 @@ pub(super) async fn check(
     sink.close().await;
     report.extend(sink.sink.0.capabilities_mut().findings())?;
     report.add_sink_findings(sink.sink.0.findings().all())?;
+    if let Some(source) = &mut source {
+        let refusals = sink.sink.0.findings().null_keys();
+        first_commit::null_keys(source, forecast, views, refusals, report).await?;
+    }
     let stored = match opened {
         Ok(stored) => stored,
         Err(error) => return not_open(report, SessionError::of_sink("open", error).message()),
@@ -92,7 +101,11 @@ pub(super) async fn check(
     }
     report.warn("target", "", deployment.state()?.warnings())?;
     let sends_events = deployment.inspection.guarantee == Guarantee::AtLeastOnce;
-    if sends_events && stored.is_none() && deployment.config.checkpoint.store.is_none() {
+    if sends_events
+        && stored.is_none()
+        && deployment.config.checkpoint.store.is_none()
+        && !builtin(&deployment.inspection).is_some_and(|sink| sink.stores_checkpoint)
+    {
         let text = Message::new("this sink sends events and may not be able to store a checkpoint")
             .advise_with(
                 "if a run reports that, set {}",
@@ -119,7 +132,9 @@ pub(super) async fn check(
     }
     if let Some(stored) = stored
         && (forecast.spec.keeps_ledger() || has_shared_table)
-        && found.is_some_and(|checkpoint| checkpoint.frontier.is_some())
+        && found
+            .as_ref()
+            .is_some_and(|checkpoint| checkpoint.frontier.is_some())
         && !SinkLedger::locate(deployment)?.matches(stored).await
     {
         let text = if has_shared_table {
@@ -134,6 +149,9 @@ pub(super) async fn check(
     }
     let (findings, resumes) = check_checkpoint(forecast, stored, views);
     report.extend(findings)?;
+    if let (Some(source), Some(found)) = (source, &found) {
+        first_commit::omitted_snapshots(source, forecast, found, views, report).await?;
+    }
     Ok(resumes)
 }
 

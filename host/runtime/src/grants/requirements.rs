@@ -40,8 +40,8 @@ pub(super) fn of(deployment: &Deployment) -> Vec<Requirement> {
     let inspection = &deployment.inspection;
     let settings = &deployment.config.sink;
     let mut requirements = declared(&inspection.declaration, settings);
-    if let Some(name) = builtin(inspection) {
-        requirements.extend(of_builtin(name, settings));
+    if let Some(builtin) = builtin(inspection) {
+        requirements.extend(of_builtin(builtin.name, settings));
     }
     // A component that declares nothing probably sends its rows to `url`, but need not.
     let url = settings["url"].as_str();
@@ -56,13 +56,13 @@ pub(super) fn of(deployment: &Deployment) -> Vec<Requirement> {
     requirements
 }
 
-/// Returns the name of the built-in sink that this component is, if any. Compares digests, because
+/// Returns the built-in sink that this component is, if any. Compares digests, because
 /// any component can claim a built-in sink's name.
-fn builtin(inspection: &Inspection) -> Option<&'static str> {
+pub(crate) fn builtin(inspection: &Inspection) -> Option<&'static Builtin> {
     static DIGESTS: Mutex<BTreeMap<&str, Option<String>>> = Mutex::new(BTreeMap::new());
     let mut digests = DIGESTS.lock().unwrap_or_else(PoisonError::into_inner);
     let mut candidates = Builtin::all().iter();
-    let found = candidates.find(|builtin| {
+    candidates.find(|builtin| {
         let digest = || {
             let digest = Sha256::digest(builtin.component().ok()?);
             Some(format!("sha256:{}", hex::encode(digest)))
@@ -71,8 +71,7 @@ fn builtin(inspection: &Inspection) -> Option<&'static str> {
         inspection.name.contains(builtin.name)
             && digests.entry(builtin.name).or_insert_with(digest).as_ref()
                 == Some(&inspection.digest)
-    });
-    found.map(|builtin| builtin.name)
+    })
 }
 
 /// Returns a requirement for each top-level setting whose schema has the keyword `mz:grant`.

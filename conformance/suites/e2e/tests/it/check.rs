@@ -1,6 +1,8 @@
 //! Tests of `check`.
 #![allow(clippy::unwrap_used, reason = "only tests use it")]
 
+mod first_commit;
+
 use e2e::{API_KEY, Ended, Host, PATIENCE, Table, World, component, edited};
 use serde_json::Value;
 use turbopuffer_sim::{Fault, FaultRule, Match};

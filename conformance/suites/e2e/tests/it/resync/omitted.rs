@@ -368,13 +368,15 @@ async fn a_view_whose_history_has_an_error_stops_until_it_is_added_again() {
     assert_eq!(site.keys_of_run().await, [0; 0]);
     site.sql(&["DELETE FROM data.green WHERE k = 0"]).await;
     site.configure_views(&[BLUE, RETAINED], "", IGNORE);
-    let output = site.command("run --once", 1).await;
-    for part in [
-        "interrupted by an error",
-        "division by zero",
-        "without this view",
-    ] {
-        assert!(output.contains(part), "{output}");
+    for command in ["check", "run --once", "check"] {
+        let output = site.command(command, 1).await;
+        for part in [
+            "interrupted by an error",
+            "division by zero",
+            "without this view",
+        ] {
+            assert!(output.contains(part), "{command}: {output}");
+        }
     }
     for views in [&[BLUE][..], &[BLUE, RETAINED]] {
         site.configure_views(views, "", IGNORE);
@@ -382,6 +384,46 @@ async fn a_view_whose_history_has_an_error_stops_until_it_is_added_again() {
     }
     site.sql(&["INSERT INTO data.green VALUES (8, 'h')"]).await;
     assert_eq!(site.keys_of_run().await, [8]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
+async fn check_finds_an_error_that_came_and_went_since_the_last_commit() {
+    let mut site = Site::with_stock_flags(false).await;
+    site.sql(&[
+        "CREATE MATERIALIZED VIEW public.orders_v2 WITH (RETAIN HISTORY FOR '1h') \
+         AS SELECT k, v, 10 / k AS r FROM data.green",
+    ])
+    .await;
+    site.configure_views(&[BLUE], "", IGNORE);
+    assert_eq!(site.keys_of_run().await, [0; 0]);
+    site.sql(&[
+        "INSERT INTO data.green VALUES (0, 'z')",
+        "DELETE FROM data.green WHERE k = 0",
+    ])
+    .await;
+    site.configure_views(&[BLUE, RETAINED], "", IGNORE);
+    for command in ["check", "run --once"] {
+        let output = site.command(command, 1).await;
+        assert!(output.contains("interrupted by an error"), "{output}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
+async fn the_advice_for_a_duplicated_key_sends_only_the_rows_of_its_view_again() {
+    const STOP: &str = ", on_key_violation = 'stop'";
+    let mut site = Site::new().await;
+    site.configure_views(&[BLUE, GREEN], STOP, IGNORE);
+    assert_eq!(site.keys_of_run().await, [0; 0]);
+    site.sql(&["INSERT INTO data.green VALUES (6, 'twin')"])
+        .await;
+    let output = site.command("run --once", 3).await;
+    let advice = "resnapshot --view green";
+    assert!(output.contains(advice), "{output}");
+    site.sql(&["DELETE FROM data.green WHERE v = 'twin'"]).await;
+    site.command(&format!("{advice} --yes"), 0).await;
+    assert_eq!(site.keys_of_run().await, [1, 2, 4, 5, 6]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
