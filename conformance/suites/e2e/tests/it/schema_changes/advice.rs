@@ -1,7 +1,10 @@
 //! Each case stops a deployed sink, does what the error advises, and verifies the running sink.
 
+mod codes;
+
 use super::*;
 use Action::*;
+use materialize_sim::Failure;
 
 #[derive(Clone, Copy, Debug)]
 enum Action {
@@ -23,8 +26,14 @@ enum Action {
     /// The view computes an error.
     Poison,
     Cure,
+    /// Does something to the simulated Materialize.
+    Simulate(fn(&Control)),
     /// Starts a worker.
     Start,
+    /// Starts a second worker beside the first, and stops it once it has committed.
+    TakeOver,
+    /// The command fails with this code and this advice.
+    Fails(&'static str, &'static str, &'static str),
     /// The worker, or a new one, stops with this code and this advice.
     Stops(&'static str, &'static str),
     /// Runs the last command in the error.
@@ -33,6 +42,8 @@ enum Action {
     Command(&'static str),
     /// Runs the SQL in the error that starts with this word.
     AdvisedSql(&'static str),
+    /// The same in Materialize.
+    AdvisedSource(&'static str),
 }
 
 const FOLLOW: &str = "source.on_schema_change = 'follow'";
@@ -70,8 +81,52 @@ const HOST: &[&[Action]] = &[
     &[Set(STOP_AT_ERROR), Poison, Stops("stream-poisoned", "on_view_error"), Cure,
       Edit(STOP_AT_ERROR, "source.on_view_error = 'wait'")],
     &[Set("source.on_key_violation = 'stop'"), Source("INSERT INTO blue.t VALUES (3, 'x', 1), (3, 'y', 1)"),
-      Stops("key-violation", "make the key unique"), Source("DELETE FROM blue.t WHERE v = 'x'"), AdvisedCommand],
+      Stops("key-violation", "--view t"), Source("DELETE FROM blue.t WHERE v = 'x'"), AdvisedCommand],
     &[Source("CREATE INDEX i ON blue.t (k)"), Stops("indexed-target", "drop the index"), Source("DROP INDEX blue.i")],
+];
+
+const NO_HOLDS: Action = Set("source.on_history_loss = 'resnapshot'");
+const HOLDS: Action = Set("source.hold_limit = '15m'");
+const SHORT_RETENTION: Action = Source("ALTER TABLE blue.t SET (RETAIN HISTORY FOR '1s')");
+const PLAIN_VIEW: Action = Source("DROP TABLE blue.t; CREATE VIEW blue.t AS SELECT k, v, n FROM u");
+const ALLOW_SHORT: Action = Set("source.allow_short_retention = true");
+const WIDE_ROW: Action =
+    Source("INSERT INTO blue.t SELECT g, repeat('x', 3000), g FROM generate_series(4, 4) g");
+const NULL_KEY: Action = Source("INSERT INTO blue.t VALUES (NULL, 'x', 1)");
+
+/// Errors that do not depend on the sink. They are played with turbopuffer, which needs no server.
+#[rustfmt::skip]
+const ANY_SINK: &[&[Action]] = &[
+    &[INSERT, Set("source.on_history_loss = 'stall'"), Stops("config", "\"stop\""), Edit("'stall'", "'stop'")],
+    &[INSERT, Edit("['k']", "['x']"), Stops("no-key", "correct the key"), Edit("['x']", "['k']"), AdvisedCommand],
+    &[INSERT, NO_FOLLOW, Edit("blue.t", "blue.x"), Stops("unknown-object", "materialize.url"), Edit("blue.x", "blue.t")],
+    &[INSERT, Edit("[materialize]", "[materialize]\ncluster = 'x'"), Stops("unknown-cluster", "quickstart"),
+      Edit("'x'", "'quickstart'")],
+    &[INSERT, NO_HOLDS, SHORT_RETENTION, Stops("short-retention", "hold_limit = \"15m\""), HOLDS],
+    &[INSERT, NO_HOLDS, SHORT_RETENTION, Stops("short-retention", "allow_short_retention = true"), ALLOW_SHORT],
+    &[INSERT, NO_HOLDS, SHORT_RETENTION, Stops("short-retention", "RETAIN HISTORY"), AdvisedSource("ALTER")],
+    &[NO_HOLDS, PLAIN_VIEW, Stops("not-durable", "hold_limit = \"15m\""), HOLDS],
+    &[INSERT, Simulate(|server| server.set_environment_id("other")),
+      Stops("environment-changed", "--accept-environment"), AdvisedCommand],
+    &[INSERT, Simulate(Control::stop), Stops("connection", "once it is reachable"), Simulate(Control::start)],
+    &[INSERT, Simulate(|server| server.fail_statements("SUBSCRIBE", Some(Failure::query_rejected("quickstart")))),
+      Stops("server-error", "change the cluster's policy"), Simulate(|server| server.fail_statements("SUBSCRIBE", None))],
+    &[Simulate(|server| server.set_max_result_size(Some(2000))), INSERT, WIDE_ROW, Stops("result-too-large", "filter such rows"),
+      Source("DELETE FROM blue.t WHERE k = 4"), AdvisedCommand],
+    &[Simulate(|server| server.set_max_result_size(Some(2000))), WIDE_ROW, Stops("result-too-large", "raise max_result_size"),
+      Simulate(|server| server.set_max_result_size(None))],
+    &[Edit("[limits]", "[limits]\nhttp_response = '10B'"), INSERT, Stops("sink-retryable", "limits.http_response"),
+      Stops("sink-retryable", "resumes from its last commit"), Edit("'10B'", "'1MiB'")],
+    &[Start, TakeOver, Stops("fenced", "start this one again"), INSERT],
+    &[Command("checkpoint reset --yes"), Set("source.up_to = 5"), Stops("up-to-passed", "choose a later time"),
+      Edit("up_to = 5", "up_to = 99999999999999")],
+    &[DELETE_DOCUMENT, Fails("verify", "nothing-committed", "run the sink")],
+    &[Fails("resnapshot", "arguments", "--yes"), Command("resnapshot --yes"), INSERT],
+    &[Http("POST", "/ACTIVE", r#"{"deletes": ["1"]}"#), Fails("verify", "different", "--repair"),
+      Command("verify --repair --yes")],
+    // The deletion of a row without a key is a dead letter too, so correcting the view is not enough.
+    &[NULL_KEY, Fails("run --once", "undelivered", "dlq"), Source("UPDATE blue.t SET k = 3 WHERE k IS NULL"),
+      Fails("run --once", "undelivered", "dlq replay"), Command("dlq replay --all --yes"), Command("run --once")],
 ];
 
 #[rustfmt::skip]
@@ -170,12 +225,23 @@ async fn play(kind: Kind, actions: &[Action]) {
             Sink(line) => sink.config += &format!("{line}\n"),
             LoseHistory => sink.control.compact("blue.t", sink.now().await).unwrap(),
             Poison => {
-                let failure =
-                    materialize_sim::Failure::new("XX000", "Evaluation error: division by zero");
+                let failure = Failure::new("XX000", "Evaluation error: division by zero");
                 sink.control.poison("blue.t", failure).unwrap();
             }
             Cure => sink.control.cure("blue.t").unwrap(),
+            Simulate(action) => action(&sink.control),
             Start => host = Some(sink.running().await),
+            TakeOver => {
+                let mut successor = sink.spawn("run");
+                successor.until_logged("caught up").await;
+                stop(successor).await;
+            }
+            Fails(line, code, advice) => {
+                let ended = sink.command(line).await;
+                ended.error().clone_into(&mut error);
+                let has_code = error.starts_with(&format!("error[{code}]"));
+                assert!(has_code && ended.says(advice), "{}", ended.output);
+            }
             Stops(code, advice) => {
                 let worker = host.take().unwrap_or_else(|| sink.spawn("run"));
                 let ended = worker.end(PATIENCE).await.unwrap();
@@ -204,6 +270,10 @@ async fn play(kind: Kind, actions: &[Action]) {
                     .assert_clean();
             }
             Command(line) => drop(sink.command(line).await.assert_clean()),
+            AdvisedSource(word) => {
+                let sql = &error[error.find(word).unwrap()..];
+                sink.source(sql.lines().next().unwrap()).await;
+            }
             AdvisedSql(word) => {
                 let sql = &error[error.find(word).unwrap()..];
                 as_superuser(&sink, sql.split(". ").next().unwrap()).await;
@@ -234,9 +304,18 @@ async fn play_all(kind: Kind, own: &'static [&'static [Action]]) {
         .iter()
         .zip(BUILT_IN.iter().cycle().skip(e2e::rotation()))
         .filter(|(_, turn)| e2e::is_full() || **turn == kind);
+    play_each(
+        kind,
+        shared.map(|(actions, _)| actions).chain(e2e::share(own)),
+    )
+    .await;
+}
+
+async fn play_each(kind: Kind, cases: impl Iterator<Item = &'static &'static [Action]>) {
     let tasks = tokio::task::LocalSet::new();
     let mut failed = Vec::new();
-    for actions in shared.map(|(actions, _)| actions).chain(e2e::share(own)) {
+    for actions in cases {
+        eprintln!("playing {actions:?}");
         if tasks
             .run_until(tasks.spawn_local(play(kind, actions)))
             .await
@@ -264,4 +343,10 @@ async fn advice_works_with_turbopuffer() {
 #[ignore = "needs PostgreSQL"]
 async fn advice_works_with_opensearch() {
     play_all(Kind::OpenSearch, OPENSEARCH).await;
+}
+
+#[tokio::test]
+#[ignore = "long-running"]
+async fn advice_works_with_any_sink() {
+    play_each(Kind::Turbopuffer, e2e::share(ANY_SINK)).await;
 }
