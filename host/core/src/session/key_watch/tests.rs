@@ -86,7 +86,7 @@ impl Script {
                     self.watch.set_ordinal(self.next_ordinal);
                     self.accept(&row, Role::Withheld);
                 }
-                Output::Violation(..) => self.letters += 1,
+                Output::Violation(..) | Output::OwnKey(..) => self.letters += 1,
                 Output::Withheld(row) => {
                     let value = str::from_utf8(row.get(DATA + 1).unwrap()).unwrap();
                     self.withheld.push(value.into());
