@@ -13,6 +13,9 @@ use crate::config::Config;
 /// How both servers begin the error for an index with too many fields.
 const FIELD_LIMIT: &str = "Limit of total fields";
 
+/// How both servers begin the error for a path that is not part of their API.
+const NO_HANDLER: &str = "no handler found for uri";
+
 /// Part of the error for a search that asks for more documents than `index.max_result_window`.
 const RESULT_WINDOW: &str = "Result window is too large";
 
@@ -302,6 +305,10 @@ pub(crate) fn trouble(
             "The user needs the permissions that the README of this sink lists",
         ),
         (404, "") => ("not-found", "Check `url`"),
+        (400, "") if error.reason.starts_with(NO_HANDLER) => (
+            "not-found",
+            "If `url` has a path that names an index, remove the path and set `index` instead",
+        ),
         (413, _) => ("request-too-large", "Lower `max_request_bytes`"),
         _ if error.reason.contains(FIELD_LIMIT) => (
             "too-many-fields",

@@ -162,10 +162,10 @@ impl Document {
         format!("/{index}/_doc/{id}?if_seq_no={seq_no}&if_primary_term={term}")
     }
 
-    /// Converts a failed request for the document. Status 400 shows that the alias is not the sink's own.
+    /// Converts a failed request for the document. A typed 400 shows that the alias is not the sink's own.
     fn explain(&self, trouble: Trouble) -> Error {
         match trouble {
-            Trouble::Refused(refusal) if refusal.status == 400 => {
+            Trouble::Refused(refusal) if refusal.status == 400 && !refusal.kind.is_empty() => {
                 self.name_taken(&refusal.failure.message)
             }
             trouble => trouble.of_idempotent(),

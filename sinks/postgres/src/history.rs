@@ -62,11 +62,6 @@ impl History {
         self.columns().iter().any(|(own, _)| *own == name)
     }
 
-    /// Whether the sink needs this privilege on the table.
-    pub(crate) fn needs(self, privilege: &str) -> bool {
-        privilege != "DELETE" && (privilege != "UPDATE" || self == Self::Scd2)
-    }
-
     /// The column that orders the versions of a key. It ends the unique index, and can partition the table.
     fn time_column(self) -> &'static str {
         match self {

@@ -329,8 +329,8 @@ impl<H: Host> TableSink<H> {
         let mut found: Option<Relation> = json::parse(&outcomes.next().unwrap_or_default())?;
         if let Some(found) = &mut found {
             found.soft_delete_record = json::parse(&outcomes.next().unwrap_or_default())?;
-            if let Some(kind) = found.history() {
-                (found.missing_privileges).retain(|privilege| kind.needs(privilege));
+            if found.history().is_some() {
+                (found.missing_privileges).retain(|privilege| privilege != "DELETE");
             }
         }
         Ok(found)

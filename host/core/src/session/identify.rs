@@ -222,21 +222,29 @@ impl Session {
         Ok(current)
     }
 
-    /// Returns whether a history needs a snapshot, and all snapshots are of the objects that the sink has
-    /// been following. One that an operator has asked for is of the present, because it may be meant to skip
-    /// a state.
+    /// Returns whether a history needs a snapshot that should be read at the last commit, and all snapshots
+    /// can be. One that only an operator has asked for is of the present, because it may be meant to skip a
+    /// state. The checkpoint has a view's old columns until its snapshot commits.
     fn keeps_versions(&self, stored: &Checkpoint, current: &[Reconciled]) -> bool {
-        let is_followed = |now: &Reconciled| {
-            let is_same = |then: &ViewIdentity| {
-                then.name == now.view.name && then.shard == now.identity.shard
-            };
-            !now.changes.contains(&Change::SnapshotAsked)
-                && (stored.views.iter()).any(|then| is_same(then) && !then.needs_snapshot)
+        let Some(from) = stored.frontier.filter(|from| *from < self.config.end()) else {
+            return false;
         };
-        let mut snapshots = current.iter().filter(|now| now.needs_snapshot());
-        stored.frontier.is_some_and(|from| from < self.config.end())
-            && snapshots.clone().any(|now| now.view.keeps_history)
-            && snapshots.all(is_followed)
+        let mut is_due = false;
+        for (now, found) in current.iter().zip(self.reader.objects()) {
+            if !now.needs_snapshot() {
+                continue;
+            }
+            let then = stored.views.iter().find(|then| then.name == now.view.name);
+            let Some(then) = then.filter(|then| then.shard == now.identity.shard) else {
+                return false;
+            };
+            if (found.object.frontiers).is_none_or(|frontiers| frontiers.read > from) {
+                return false;
+            }
+            let is_asked = then.needs_snapshot || now.changes.contains(&Change::SnapshotAsked);
+            is_due |= now.view.keeps_history && (!is_asked || then.columns != now.identity.columns);
+        }
+        is_due
     }
 
     /// Reports the views' changes, and schedules the snapshots and resyncs that they require.

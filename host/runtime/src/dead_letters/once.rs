@@ -43,8 +43,8 @@ pub(crate) fn check(config: &Config, rejected: u64, expected: &Expected) -> Resu
     if open > 0 {
         let rows = plural::counted(open, "row is a dead letter", "rows are dead letters");
         let message = Message::new(format!("the sink has caught up, but {rows}")).advise_with(
-            "see why with {}; then correct the rows in the view, or fix the target and run {}, or give \
-             them up with {}",
+            "see why with {}, and correct the rows in the view or fix the target. Send those that remain \
+             with {}, or give them up with {}",
             [command("dlq list"), command_with("dlq replay", ["--all"]), command_with("dlq discard", ["--all"])],
         );
         return Err(Failure::incomplete("undelivered", message));

@@ -78,6 +78,18 @@ fn settings_that_cannot_work_are_told_with_the_fix() {
 }
 
 #[test]
+fn a_url_that_names_an_index_is_told_apart_from_a_taken_name() {
+    let search = Search::start();
+    let url = format!("{}/orders", search.net.url());
+    let (code, message) = refused(&search, json!({ "url": url }));
+    assert_eq!(code, "not-found");
+    assert!(
+        message.contains("remove the path and set `index`"),
+        "{message}"
+    );
+}
+
+#[test]
 fn an_alias_or_index_of_something_else_is_left_alone() {
     let search = Search::start();
     search.ask("PUT", "/docs", json!({}));

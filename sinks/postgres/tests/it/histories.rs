@@ -362,10 +362,10 @@ fn a_version_that_a_trigger_skips_is_refused() {
 
 #[test]
 #[ignore = "needs PostgreSQL"]
-fn the_role_needs_no_privilege_to_delete_or_rewrite_a_log() {
-    for (kind, privileges) in [("scd2", "DELETE"), ("log", "UPDATE, DELETE")] {
+fn the_role_needs_no_privilege_to_delete() {
+    for kind in KINDS {
         let mut world = history(kind, &["0 + 1|a", "0 + 2|x"]);
-        world.run(&format!("REVOKE {privileges} ON t FROM CURRENT_USER"));
+        world.run("REVOKE DELETE ON t FROM CURRENT_USER");
         assert_eq!(
             world.query("SELECT has_table_privilege('t', 'DELETE')::text"),
             ["false"]

@@ -201,6 +201,35 @@ async fn a_new_column_is_no_gap() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs PostgreSQL"]
+async fn a_new_column_is_no_gap_even_if_its_snapshot_fails_or_is_requested() {
+    let fixture = Fixture::started("").await;
+    let changes = [
+        "UPDATE t SET v = 'b'",
+        "ALTER TABLE t ADD COLUMN w text",
+        "UPDATE t SET v = 'c'",
+    ];
+    fixture.source(&changes).await;
+    fixture
+        .target(
+            "CREATE FUNCTION fail() RETURNS trigger LANGUAGE plpgsql AS
+                 'BEGIN RAISE insufficient_privilege; END';
+             CREATE TRIGGER fail AFTER INSERT ON h EXECUTE FUNCTION fail()",
+        )
+        .await;
+    let failed = fixture.run(RUN).await;
+    assert_eq!(failed.code, Some(1), "{}", failed.output);
+    fixture.target("DROP TRIGGER fail ON h").await;
+    fixture
+        .source(&["ALTER TABLE t ADD COLUMN x text", "UPDATE t SET v = 'd'"])
+        .await;
+    fixture.succeed("resnapshot --yes").await;
+    fixture.succeed(RUN).await;
+    let versions = "SELECT string_agg(v, ' ' ORDER BY valid_from) FROM h";
+    assert_eq!(fixture.text(versions).await, "a b c d");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn a_rejected_version_stays_if_the_view_has_lost_one_of_its_values() {
     let fixture = Fixture::started("").await;
     fixture
