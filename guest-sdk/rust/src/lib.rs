@@ -99,6 +99,7 @@ pub mod json;
 mod json_rows;
 #[doc(hidden)]
 pub mod json_text;
+mod key_lookup;
 #[doc(hidden)]
 pub mod mistyped;
 pub mod nested;
@@ -134,6 +135,7 @@ pub use chunk::{
 pub use component::Imports;
 pub use error::{Error, Failure, PullError, Result};
 pub use json_rows::{JsonRow, TypedRow, json_rows, typed_rows};
+pub use key_lookup::KeyLookup;
 /// Materialize's own text form of values.
 pub use mz_sink_text as text;
 pub use panics::log_panics;

@@ -41,6 +41,8 @@ pub struct Declaration {
     pub follows_schema_changes: bool,
     /// Whether the sink takes a constant key for a view with at most one row.
     pub takes_constant_key: bool,
+    /// Whether `read-back` takes a token that asks for the rows of one key.
+    pub reads_by_key: bool,
     /// When a worker calls `diagnose` before its first rows.
     pub diagnoses_runs: Condition,
     /// When the sink needs only the status of its HTTP responses.
@@ -138,6 +140,7 @@ impl Declaration {
             tracks_progress: flag("mz:tracks-progress"),
             follows_schema_changes: flag("mz:schema-changes"),
             takes_constant_key: flag("mz:singleton-key"),
+            reads_by_key: flag("mz:reads-by-key"),
             diagnoses_runs: condition("mz:diagnoses-runs"),
             ignores_response_bodies: condition("mz:ignores-response-bodies"),
             key_violations: condition("mz:key-violations"),

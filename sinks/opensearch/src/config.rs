@@ -29,6 +29,7 @@ const STORED_SETTINGS: &[&str] = &[
 #[derive(Debug, Clone, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(extend("mz:singleton-key" = true))]
+#[schemars(extend("mz:reads-by-key" = true))]
 #[schemars(extend("mz:typed-values" = true))]
 #[schemars(extend("mz:native-types" = [
     "bytea", "jsonb", "timestamp with time zone", "timestamp without time zone"

@@ -12,7 +12,7 @@ use mz_sink_guest::json::{PlainText, exact};
 use mz_sink_guest::mistyped;
 use mz_sink_guest::nested::{self, Node};
 use mz_sink_guest::text::Type;
-use mz_sink_guest::{Clock, ColumnType, Error, Http, Log, Page, ReadBack, Response};
+use mz_sink_guest::{Clock, ColumnType, Error, Http, KeyLookup, Log, Page, ReadBack, Response};
 use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
 use serde_json::{Map, Value, json};
@@ -50,6 +50,8 @@ struct Position {
     sort: String,
     /// The sort values of the last document.
     after: Vec<Value>,
+    /// The only document id to read.
+    id: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -78,13 +80,19 @@ impl<H: Http + Clock + Log> ReadBack for OpenSearch<H> {
         let limit = max.clamp(1, MAX_PAGE);
         // The host takes the columns to compare from the first page.
         let mut source = SourceFilter::default();
+        let lookup = KeyLookup::parse(after);
+        let after = if lookup.is_some() { None } else { after };
         let begun = match after {
             Some(after) => Some(serde_json::from_slice(after)?),
             None => {
                 self.wait_for_readers(view)?;
                 source = self.source_filter(view)?;
                 let begun = existing(self.begin(&self.aliases[view]));
-                begun.map_err(Trouble::of_idempotent)?
+                let table = &self.tables[view];
+                let name = |column: usize| table.columns[column].name.as_str();
+                let id = lookup.and_then(|lookup| table.id.id_of(&lookup, name));
+                let begun = begun.map_err(Trouble::of_idempotent)?;
+                begun.map(|position| Position { id, ..position })
             }
         };
         let Some(position): Option<Position> = begun else {
@@ -189,6 +197,7 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
             pit: id.and_then(Value::as_str).unwrap_or_default().to_owned(),
             sort: "_shard_doc".into(),
             after: Vec::new(),
+            id: None,
         })
     }
 
@@ -200,6 +209,9 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
                 "sort": [{ position.sort.as_str(): "asc" }],
                 "track_total_hits": false,
             });
+            if let Some(id) = &position.id {
+                search["query"] = json!({ "ids": { "values": [id] } });
+            }
             if !position.after.is_empty() {
                 search["search_after"] = json!(position.after);
             }

@@ -28,6 +28,7 @@ const STORED_SETTINGS: [&str; 8] = [
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(extend("mz:singleton-key" = true))]
+#[schemars(extend("mz:reads-by-key" = true))]
 #[schemars(extend("mz:typed-values" = true))]
 #[schemars(extend("mz:native-types" = [
     "array", "bytea", "jsonb", "timestamp with time zone", "timestamp without time zone"

@@ -56,6 +56,7 @@ mod ownership;
 mod prepare;
 mod pull;
 mod read_back;
+mod read_by_key;
 mod record;
 mod refusal;
 mod rejected;

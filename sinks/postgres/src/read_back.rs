@@ -3,7 +3,8 @@
 use mz_sink_guest::json::{MAX_EXACT, PlainText, push_bool, push_text};
 use mz_sink_guest::postgres::{Outcome, PostgresError, Statement, Transaction, Value};
 use mz_sink_guest::text::Type;
-use mz_sink_guest::{ColumnType, Error, Page, ReadBack, ValueRef, text};
+use mz_sink_guest::{ColumnType, Error, KeyLookup, Page, ReadBack, ValueRef, text};
+use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, json};
 
@@ -12,6 +13,7 @@ use crate::conversion::Conversion;
 use crate::form::Form;
 use crate::influences::MissingRows;
 use crate::lookup::IS_NULL;
+use crate::read_by_key::and_has_key;
 use crate::record::{self, Field};
 use crate::sink::{Host, TableSink};
 use crate::table::{Column, Source, Table};
@@ -65,11 +67,21 @@ impl<H: Host> ReadBack for TableSink<H> {
         if let Some(Ok(missing)) = after.map(serde_json::from_slice::<MissingRows>) {
             return self.expired_rows(view, &missing);
         }
+        let lookup = KeyLookup::parse(after);
+        // A value may not fit the table's column, or select a whole page. All rows are listed then.
+        if let Some(lookup) = &lookup
+            && let Ok(found) = self.select(view, None, max, false, Some(lookup))
+            && let Page { rows, .. } = self.page(view, &found, None, max, false)?
+            && serde_json::from_str::<Vec<IgnoredAny>>(&rows)?.len() < max as usize
+        {
+            return Ok(Page { rows, next: None });
+        }
+        let after = if lookup.is_some() { None } else { after };
         let after: Option<Position> = after.map(serde_json::from_slice).transpose()?;
         let mut limit = max.clamp(1, MOST_ROWS);
         let mut omits_values = false;
         let found = loop {
-            let found = self.select(view, after.as_ref(), limit, omits_values);
+            let found = self.select(view, after.as_ref(), limit, omits_values, None);
             let is_too_large = match &found {
                 Ok(found) => exceeds_page(found),
                 Err(error) => matches!(error, PostgresError::Limit(_)),
@@ -92,6 +104,7 @@ impl<H: Host> TableSink<H> {
         after: Option<&Position>,
         limit: u32,
         omits_values: bool,
+        lookup: Option<&KeyLookup>,
     ) -> Result<Outcome, PostgresError> {
         let table = &self.tables[view];
         // Without `t.`, ORDER BY would sort by the text form of the key.
@@ -132,6 +145,9 @@ impl<H: Host> TableSink<H> {
         } else {
             ""
         };
+        let of_key =
+            lookup.map(|key| and_has_key(table, &self.views[view], key, &mut select.params));
+        let live = format!("{live}{}", of_key.unwrap_or_default());
         if table.has_nullable_key() {
             let ranges = after.map_or(vec!["true".into()], |after| {
                 ranges_after(table, &after.key, &mut select.params)

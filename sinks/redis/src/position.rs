@@ -39,6 +39,15 @@ impl Position {
         }
     }
 
+    /// The position from which only `key` is read.
+    pub fn only(key: Vec<u8>) -> Self {
+        Self {
+            cursor: None,
+            keys: vec![key],
+            ..Self::start()
+        }
+    }
+
     pub fn is_at_end(&self) -> bool {
         self.cursor.is_none() && self.keys.is_empty() && !self.has_members()
     }

@@ -4,10 +4,10 @@ mod members;
 
 use std::collections::BTreeMap;
 
-use mz_sink_guest::json::push_text;
+use mz_sink_guest::json::{PlainText, push_text};
 use mz_sink_guest::redis::{Command, Redis, Reply};
 use mz_sink_guest::text::Type;
-use mz_sink_guest::{ColumnType, Error, Log, Page, ReadBack, Result, mistyped};
+use mz_sink_guest::{ColumnType, Error, KeyLookup, Log, Page, ReadBack, Result, mistyped};
 use redis_fence::Cursor;
 use serde_json::value::RawValue;
 
@@ -52,8 +52,15 @@ impl<H: Redis + Log> ReadBack for RedisSink<H> {
     fn rows(&mut self, view: usize, after: Option<&[u8]>, max: u32) -> Result<Page> {
         let layout = &self.layouts[view];
         let max = max.max(1) as usize;
-        let is_first = after.is_none();
-        let mut position = after.map_or_else(|| Ok(Position::start()), serde_json::from_slice)?;
+        let lookup = KeyLookup::parse(after);
+        let is_first = after.is_none() || lookup.is_some();
+        let mut position = match (lookup, after) {
+            (Some(lookup), _) => {
+                key_of(layout, &lookup).map_or_else(Position::start, Position::only)
+            }
+            (None, Some(after)) => serde_json::from_slice(after)?,
+            (None, None) => Position::start(),
+        };
         let mut rows = Rows {
             json: vec![b'['],
             declarations: Some(declarations(layout)),
@@ -149,6 +156,15 @@ impl<H: Redis> RedisSink<H> {
             "default_ms": layout.expiry.ttl_ms.map(|ttl| since_ms + ttl),
         } }))
     }
+}
+
+/// Returns the Redis key of the row in `lookup`, or of the set that has the row.
+fn key_of(layout: &Layout, lookup: &KeyLookup) -> Option<Vec<u8>> {
+    layout.pattern.render(|field, out| {
+        let column = &layout.view.columns[layout.key_columns[field]];
+        let value = lookup.plain(&column.name, PlainText::of(&column.ty));
+        value.map(|value| out.extend(value.bytes())).is_some()
+    })
 }
 
 /// The members that the first row of a page has in addition.

@@ -9,6 +9,7 @@ use serde::Deserialize;
 #[derive(Debug, Clone, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(extend("mz:singleton-key" = true))]
+#[schemars(extend("mz:reads-by-key" = true))]
 #[schemars(extend("mz:typed-values" = true, "mz:native-types" = ["jsonb"]))]
 #[schemars(extend("mz:volatile" = true, "mz:schema-changes" = true))]
 #[schemars(extend("mz:stored-settings" = ["format", "views/{view}/key", "views/{view}/format", "views/{view}/column"]))]

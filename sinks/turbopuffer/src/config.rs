@@ -42,6 +42,7 @@ const STORED_SETTINGS: &[&str] = &[
 #[derive(Debug, Clone, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(extend("mz:singleton-key" = true))]
+#[schemars(extend("mz:reads-by-key" = true))]
 #[schemars(extend("mz:native-types" = ["bytea", "jsonb"]))]
 #[schemars(extend("mz:schema-changes" = true, "mz:typed-values" = true, "mz:stored-settings" = STORED_SETTINGS))]
 #[schemars(extend("mz:former-stored-settings" = ["full_text_search/{column}"]))]

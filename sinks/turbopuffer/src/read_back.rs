@@ -4,6 +4,7 @@
 //! other attribute rounds. Without them, rounded columns and vectors
 //! are left out. A lossy key column is restored from `mz_key` or the id.
 
+mod by_key;
 mod documents;
 mod foreign;
 mod identity;
@@ -13,7 +14,7 @@ use mz_sink_guest::convergent::missing;
 use mz_sink_guest::json::{PlainText, exact};
 use mz_sink_guest::text::{Type, append};
 use mz_sink_guest::wording::log_failure;
-use mz_sink_guest::{Clock, Error, Http, Level, Log, Page, ReadBack};
+use mz_sink_guest::{Clock, Error, Http, KeyLookup, Level, Log, Page, ReadBack};
 use serde::Serialize;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
@@ -106,6 +107,14 @@ impl<H: Http + Clock + Log> ReadBack for Turbopuffer<H> {
         });
         let fitting = MAX_PAGE_ELEMENTS / elements.sum::<u32>().max(1);
         let limit = max.min(fitting).clamp(1, MAX_PAGE) as usize;
+        let lookup = KeyLookup::parse(after);
+        if let Some(lookup) = &lookup
+            && let Some(rows) = self.documents_by_key(table, namespace, lookup)?
+        {
+            let rows = page_json(table, &rows)?;
+            return Ok(Page { rows, next: None });
+        }
+        let after = if lookup.is_some() { None } else { after };
         let after: Option<Value> = after
             .map(serde_json::from_slice)
             .transpose()
@@ -118,7 +127,7 @@ impl<H: Http + Clock + Log> ReadBack for Turbopuffer<H> {
         let (rows, next) = if self.is_routed(namespace)? {
             self.documents_of_tenants(table, namespace, after, limit)?
         } else {
-            match self.documents(table, namespace, after, limit)? {
+            match self.documents(table, namespace, after.map(following), limit)? {
                 Some(found) => found,
                 None => return Err(missing(self, view, namespace)),
             }
@@ -162,6 +171,11 @@ fn page_json(table: &Table, rows: &[PageRow]) -> Result<String, Error> {
         .map_err(|_| Error::permanent("unreadable-value", "a value is not UTF-8"))
 }
 
+/// Returns the filter for the documents after `id`.
+fn following(id: Value) -> Value {
+    Value::Array(vec!["id".into(), "Gt".into(), id])
+}
+
 fn invalid_cursor(_: serde_json::Error) -> Error {
     Error::permanent("no-page", "the page cursor is invalid")
 }
@@ -189,8 +203,12 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
         let mut documents = Vec::new();
         for tenant in unfinished.into_iter().chain(created) {
             let namespace = template::namespace(incarnation, tenant);
-            let Some((found, next)) =
-                self.documents(table, &namespace, id.take(), limit - documents.len())?
+            let Some((found, next)) = self.documents(
+                table,
+                &namespace,
+                id.take().map(following),
+                limit - documents.len(),
+            )?
             else {
                 self.confirm_active(incarnation)?;
                 return Err(tenants::deleted(&namespace));
@@ -221,12 +239,13 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
         Ok((documents, next))
     }
 
-    /// The documents after an id that are live or in the future; `None` if the namespace does not exist.
+    /// The documents that pass `id_filter`, and are live or in the future; `None` if the namespace does
+    /// not exist.
     fn documents(
         &self,
         table: &Table,
         namespace: &str,
-        after: Option<Value>,
+        id_filter: Option<Value>,
         limit: usize,
     ) -> Result<Option<Documents>, Error> {
         let max_timestamp =
@@ -239,7 +258,7 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
                 ["mz_timestamp", "Gt", max_timestamp]
             ]
         ])];
-        filters.extend(after.iter().map(|id| json!(["id", "Gt", id])));
+        filters.extend(id_filter.clone());
         // Excluding attributes also returns those of other writers. Naming `mz_empty_texts` or `mz_key`
         // would fail in a namespace that predates it.
         let is_unused = |a: &&Attribute| !a.is_verified && !table.key.contains(&a.column);
@@ -261,7 +280,7 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
             "consistency": { "level": "strong" },
         });
 
-        let found = if after.is_some() {
+        let found = if id_filter.is_some() {
             self.client.query_by_key(namespace, &query).parse()
         } else {
             self.client.query(namespace, &query)

@@ -15,6 +15,7 @@ use sha2::{Digest, Sha256};
 
 use crate::chunk::{Chunk, ValueRef};
 use crate::json::{PlainText, push_plain, push_text};
+use crate::key_lookup::KeyLookup;
 use crate::view::View;
 
 const HASH_PREFIX: &[u8] = b"sha256:";
@@ -76,6 +77,21 @@ impl TextKey {
             push_text(&hashed(scratch), out);
         }
         true
+    }
+
+    /// Returns the id of the key in `lookup`, or `None` if it cannot be derived. `name` returns the name
+    /// of the view's column at an index.
+    pub fn id_of<'a>(&self, lookup: &KeyLookup, name: impl Fn(usize) -> &'a str) -> Option<String> {
+        let mut id = String::new();
+        for &(column, plain) in &self.parts {
+            let part = lookup.plain(name(column), plain)?;
+            if self.parts.len() > 1 {
+                id.push_str(itoa::Buffer::new().format(part.len()));
+                id.push(':');
+            }
+            id.push_str(part);
+        }
+        Some(Self::bounded(&id, self.max_len))
     }
 
     /// Returns a valid document id for an arbitrary string, such as a sink id. The id is `text`
