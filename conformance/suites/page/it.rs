@@ -33,8 +33,8 @@ const ATTACKS: [&str; 5] = [
 struct Hostile;
 
 impl Operations for Hostile {
-    fn pause(&self, sink: &Record, is_paused: bool) -> Result<bool, Problem> {
-        Ok(sink.pause(is_paused))
+    fn pause(&self, sink: &Record, pause: Option<mz_sink_admin::Pause>) -> Result<bool, Problem> {
+        Ok(sink.pause(pause))
     }
     fn resnapshot(&self, _: Name, _: Vec<String>) -> Work<'_> {
         Box::pin(async { Err(Problem::conflict("attack", ATTACKS[1])) })

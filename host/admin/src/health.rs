@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::diagnostic::Diagnostic;
+use crate::pause::Pause;
 use crate::record::Record;
 use crate::status::{Status, lag, stuck_message};
 
@@ -61,6 +62,8 @@ pub struct Evidence {
     pub load: Option<(u64, u64)>,
     /// Whether a rate limit or a quota slows the sink down.
     pub is_throttled: bool,
+    /// The operator's pause.
+    pub pause: Option<Pause>,
     /// Why the sink's current files are not in effect.
     pub refused_change: Option<Message>,
     /// The result of the last comparison.
@@ -166,6 +169,7 @@ impl Evidence {
             load: progress.loading().map(|load| (load.rows, load.total)),
             is_throttled: record.component().1.is_throttled() || progress.awaits_quota(),
             refused_change: refused_change.map(|(_, error)| error.with_settings_for(&audience)),
+            pause: record.current_pause(),
             is_standby,
             active_process,
             ..Self::default()
@@ -273,8 +277,7 @@ impl Evidence {
             }
             Reason::Lagging => "its last commit is old",
             Reason::Activity(Activity::Paused) => {
-                return Message::new("an operator paused it")
-                    .advise_with("run {} to continue", [command("resume")]);
+                return self.pause.clone().unwrap_or_default().message();
             }
             Reason::Activity(Activity::Finished) => {
                 "its stream has ended, and everything is committed"

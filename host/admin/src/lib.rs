@@ -21,6 +21,7 @@ mod http;
 mod logs;
 mod metrics;
 mod operations;
+mod pause;
 mod problem;
 mod queue;
 mod record;
@@ -41,6 +42,7 @@ pub use http::{
 pub use logs::{Line, RecentLog};
 pub use metrics::table as metrics_table;
 pub use operations::{DeadLetter, Operations, Upload, Work};
+pub use pause::{Pause, PauseOptions};
 pub use problem::Problem;
 pub use record::{Name, OperatorRequest, Record, Setting, SinkInfo};
 pub use rollout::{Rollout, Started};

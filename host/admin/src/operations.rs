@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use utoipa::ToSchema;
 
+use crate::pause::Pause;
 use crate::problem::Problem;
 use crate::record::{Name, Record};
 use crate::recovery::{ActionError, Command, CommandResult};
@@ -41,12 +42,12 @@ pub struct Upload {
 /// What the process does with its sinks. Each method may be called for several sinks at the same time,
 /// but not for one.
 pub trait Operations: Send + Sync + 'static {
-    /// Pauses a sink or lets it go on, and remembers that beyond a restart of the process if it can.
+    /// Pauses a sink or, for `None`, resumes it, and remembers that beyond a restart of the process if it can.
     /// Returns whether this changes anything.
     ///
     /// # Errors
     /// When it cannot be written down. Then the sink stays as it is.
-    fn pause(&self, sink: &Record, is_paused: bool) -> Result<bool, Problem>;
+    fn pause(&self, sink: &Record, pause: Option<Pause>) -> Result<bool, Problem>;
 
     /// Asks for a new snapshot of some views, or of all if none is named.
     fn resnapshot(&self, _name: Name, _views: Vec<String>) -> Work<'_> {

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use mz_sink_driver::Progress;
 use mz_sink_health::Activity;
@@ -14,6 +15,7 @@ use tokio::time::Instant;
 use utoipa::ToSchema;
 
 use crate::health::{DeadLetterCount, Evidence};
+use crate::pause::Pause;
 use crate::problem::Problem;
 use crate::rollout::{Rollout, Started};
 
@@ -100,6 +102,10 @@ struct RecordState {
     rollout: Rollout,
     /// The configuration that the sink resumes with, as of its last pause.
     paused_version: Option<u64>,
+    /// The details of the pause. They are not part of the request, whose changes restart a worker.
+    pause: Pause,
+    /// The age at which a hold on the sink's history ends.
+    hold_limit: Option<Duration>,
     /// The configuration in the sink's files, or why they are invalid.
     configured: Option<Result<u64, Message>>,
     /// The last failure of a configuration while it was the one in the files.
@@ -193,8 +199,26 @@ impl Record {
         *self.wish.borrow()
     }
 
-    /// Pauses or resumes the sink. Returns whether that changes anything.
-    pub fn pause(&self, is_paused: bool) -> bool {
+    /// Returns the sink's pause, if it has one.
+    pub fn current_pause(&self) -> Option<Pause> {
+        self.wish().is_paused.then(|| self.state().pause.clone())
+    }
+
+    /// Notes the sink's `source.hold_limit`.
+    pub fn set_hold_limit(&self, limit: Option<Duration>) {
+        self.state().hold_limit = limit;
+    }
+
+    /// Returns how long the sink's history stays held, unless a worker renews the hold.
+    pub(crate) fn hold_left(&self) -> Option<Duration> {
+        let limit = self.state().hold_limit?;
+        Some(limit.saturating_sub(self.progress.hold_age()?))
+    }
+
+    /// Pauses the sink, or resumes it for `None`. Returns whether it has changed between the two.
+    pub fn pause(&self, pause: Option<Pause>) -> bool {
+        let is_paused = pause.is_some();
+        self.state().pause = pause.unwrap_or_default();
         self.wish.send_if_modified(|wish| {
             let changes = wish.is_paused != is_paused;
             wish.is_paused = is_paused;
@@ -341,7 +365,7 @@ impl Record {
     }
 
     /// What the sink does without a worker, and for how long.
-    pub(crate) fn without_worker(&self) -> Option<(Activity, std::time::Duration)> {
+    pub(crate) fn without_worker(&self) -> Option<(Activity, Duration)> {
         let state = self.state();
         Some((state.activity?, state.since?.elapsed()))
     }

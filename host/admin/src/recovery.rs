@@ -1,6 +1,8 @@
 //! The commands that inspect and repair a sink's data, and their results.
 
+mod explain;
 mod report;
+mod resend;
 
 use axum::response::{IntoResponse, Response};
 use futures::future::BoxFuture;
@@ -14,7 +16,9 @@ use utoipa::ToSchema;
 
 use crate::problem::Problem;
 
+pub use explain::{CountedRow, ExplainOptions, Explanation};
 pub use report::{RepairReport, RowDifference, ViewReport};
+pub use resend::{ResendOptions, ResendReport};
 
 /// The most rows of one view that a verification lists, or that a repair rewrites.
 pub const MAX_DIFFERENCES: usize = 100_000;
@@ -45,6 +49,15 @@ pub enum Command {
     Verify(VerifyOptions),
     /// Returns a [`RepairReport`].
     Repair(RepairOptions),
+    /// Returns an [`Explanation`].
+    Explain {
+        /// The row.
+        options: ExplainOptions,
+        /// Whether the caller may read row values.
+        sees_values: bool,
+    },
+    /// Returns a [`ResendReport`]. It stops after its current part once the sender is dropped.
+    Resend(ResendOptions, tokio::sync::oneshot::Receiver<()>),
 }
 
 /// The response body of a [`Command`].

@@ -17,6 +17,7 @@ use utoipa::ToSchema;
 use crate::advice::StatusParts;
 use crate::diagnostic::Diagnostic;
 use crate::health::{DeadLetterCount, Evidence, Health, process_name};
+use crate::pause::Pause;
 use crate::record::Record;
 use crate::staleness::Stale;
 use crate::verification::LastVerification;
@@ -111,6 +112,10 @@ pub struct Status {
     pub process: String,
     /// The stored dead letters; `null` until they are counted.
     pub stored_dead_letters: Option<DeadLetterCount>,
+    /// The operator's pause, with its reason and its end.
+    pub pause: Option<Pause>,
+    /// Milliseconds for which the history stays held if no worker renews the hold.
+    pub hold_left_ms: Option<u64>,
     /// Milliseconds until the next retry or restart, while the sink waits for one.
     pub next_retry_ms: Option<u64>,
     /// Where the sink writes, in words; `null` until its component is loaded.
@@ -159,7 +164,9 @@ pub struct GapResponse {
 }
 
 /// The members that only the admin API has. A command words them for its own reader.
-const API_MEMBERS: [&str; 17] = [
+const API_MEMBERS: [&str; 19] = [
+    "pause",
+    "hold_left_ms",
     "health",
     "process",
     "stored_dead_letters",
@@ -309,6 +316,8 @@ impl Status {
             component_memory_bytes: usage.most(Limit::Memory),
             process: process_name().into(),
             stored_dead_letters: record.dead_letters(),
+            pause: record.current_pause(),
+            hold_left_ms: record.hold_left().map(millis),
             target: record.target(),
             snapshot_ratio: loading.map(|loading| loading.ratio()),
             snapshot_rows: loading.map(|loading| loading.rows),

@@ -5,13 +5,17 @@ use clap::error::{ContextKind, ErrorKind};
 
 const GROUPS: [(&str, &[&str]); 6] = [
     ("Basic", &["demo", "init", "check", "run"]),
-    ("Monitoring", &["sinks", "status", "logs", "verify", "tail"]),
+    (
+        "Monitoring",
+        &["sinks", "status", "logs", "explain", "verify", "tail"],
+    ),
     (
         "Operating",
         &[
             "pause",
             "resume",
             "restart",
+            "resend",
             "resnapshot",
             "dlq",
             "checkpoint",

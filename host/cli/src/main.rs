@@ -84,10 +84,10 @@ enum Command {
     Tail(commands::tail::Arguments),
     /// List the running sinks with their state, lag and errors.
     Sinks(commands::remote::list::Arguments),
-    /// Pause a running sink. It stops after any write in flight.
-    Pause(commands::remote::act::Arguments),
+    /// Pause a sink, also across restarts. It stops after any write in flight.
+    Pause(commands::remote::pause::PauseArguments),
     /// Resume a paused sink from its last commit.
-    Resume(commands::remote::act::Arguments),
+    Resume(commands::remote::pause::Arguments),
     /// Restart a sink in a running process, including a sink that has failed.
     Restart(commands::remote::act::Arguments),
     /// Show the log of a running process, or of one of its sinks.
@@ -96,6 +96,10 @@ enum Command {
     ///
     /// The exit code is 0 if the target matches, and 1 if it differs.
     Verify(commands::verify::Arguments),
+    /// Explain why one row is in the target, or is not. The sink can keep running.
+    Explain(commands::explain::Arguments),
+    /// Send some rows again, or an event sink's changes of a period. A running worker waits meanwhile.
+    Resend(commands::resend::Arguments),
     /// Show whether a sink is running, behind, stuck, paused, stopped or failed, since when, and why.
     Status(commands::operate::status::Arguments),
     /// Take a new snapshot of objects, and replace their rows in the target. Readers see the old
@@ -182,7 +186,7 @@ fn main() -> ExitCode {
         return error.exit_code();
     }
     drop(command);
-    if let Command::Verify(_) | Command::Dlq(_) = arguments.command {
+    if let Command::Verify(_) | Command::Dlq(_) | Command::Resend(_) = arguments.command {
         memory_guard::start();
     }
     let result = match arguments.command {
@@ -203,10 +207,12 @@ fn main() -> ExitCode {
         Command::Check(arguments) => commands::check::run(&arguments),
         Command::Tail(arguments) => commands::tail::run(&arguments),
         Command::Verify(arguments) => commands::verify::run(&arguments),
+        Command::Explain(arguments) => commands::explain::run(&arguments),
+        Command::Resend(arguments) => commands::resend::run(&arguments),
         Command::Sinks(arguments) => commands::remote::list::run(&arguments),
-        Command::Pause(arguments) => commands::remote::act::run(&arguments, "pause"),
-        Command::Resume(arguments) => commands::remote::act::run(&arguments, "resume"),
-        Command::Restart(arguments) => commands::remote::act::run(&arguments, "restart"),
+        Command::Pause(arguments) => commands::remote::pause::pause(&arguments),
+        Command::Resume(arguments) => commands::remote::pause::resume(&arguments),
+        Command::Restart(arguments) => commands::remote::act::restart(&arguments),
         Command::Logs(arguments) => commands::remote::logs::run(&arguments),
         Command::Status(arguments) => commands::operate::status::run(&arguments),
         Command::Resnapshot(arguments) => commands::operate::resnapshot::run(&arguments),

@@ -15,6 +15,7 @@
 
 mod comparison;
 mod expiry;
+pub mod explanation;
 mod form;
 mod geometry;
 mod influences;

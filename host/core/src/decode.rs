@@ -182,7 +182,10 @@ impl Decoder {
     /// Returns the ordinal of a decoded change. Normally this is `position`, the index of the
     /// change within its timestamp. If the result has a bucket column, the ordinal comes from
     /// [`BucketOrdinals`] instead.
-    pub(crate) fn ordinal(
+    ///
+    /// # Errors
+    /// Returns an error if the bucket is invalid.
+    pub fn ordinal(
         &self,
         row: &(impl Fields + ?Sized),
         position: u32,

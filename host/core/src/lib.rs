@@ -116,7 +116,8 @@ pub mod keys;
 pub mod ledger;
 pub mod live;
 pub mod netting;
-mod ordinals;
+#[doc(hidden)]
+pub mod ordinals;
 #[doc(hidden)]
 pub mod other_rows;
 #[doc(hidden)]

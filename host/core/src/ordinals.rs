@@ -13,7 +13,7 @@ pub(crate) const BUCKET_COLUMN: &str = "mz_wasm_sink_bucket";
 /// order. An ordinal made of the bucket and the row's position within it is therefore independent
 /// of the slicing.
 #[derive(Debug, Default)]
-pub(crate) struct BucketOrdinals(Vec<u32>);
+pub struct BucketOrdinals(Vec<u32>);
 
 impl BucketOrdinals {
     /// The lowest ordinal that this type assigns. It is above every ordinal of a timestamp that is

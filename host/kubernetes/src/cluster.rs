@@ -5,6 +5,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use k8s_openapi::ByteString;
+use k8s_openapi::jiff::Timestamp;
+use mz_sink_admin::Pause;
 use mz_sink_config::tenants::DEFAULT_SINKS;
 use serde::Deserialize;
 use serde_json::value::RawValue;
@@ -17,6 +19,8 @@ use crate::status::{SinkStatus, TenantStatus};
 
 /// Changing the value of this annotation restarts a sink.
 const RESTART_ANNOTATION: &str = "sink.materialize.com/restart";
+const PAUSED_UNTIL_ANNOTATION: &str = "sink.materialize.com/paused-until";
+const PAUSE_REASON_ANNOTATION: &str = "sink.materialize.com/pause-reason";
 
 /// The namespace, which is empty for a cluster-scoped resource, and the name.
 pub type Key = (String, String);
@@ -38,7 +42,8 @@ pub struct SinkResource {
     pub metadata: Metadata,
     /// JSON.
     pub spec: Arc<str>,
-    pub is_paused: bool,
+    /// The pause that is in effect.
+    pub pause: Option<Pause>,
     pub restart: Option<String>,
     pub status: SinkStatus,
 }
@@ -50,7 +55,7 @@ impl SinkResource {
             reported_pod: self.status.pod.as_deref(),
             // Only its pod has the history that a paused sink holds, the version before a rejected
             // spec, or the progress of a snapshot.
-            is_pinned: self.is_paused
+            is_pinned: self.pause.is_some()
                 || self.status.rejects(self.metadata.generation)
                 || matches!(self.status.state.as_deref(), Some("snapshot" | "queued")),
         }
@@ -100,6 +105,9 @@ impl Cluster {
 
     /// Whether anything but the renewal of a Lease has happened since the last call.
     pub fn take_change(&mut self) -> bool {
+        for sink in self.sinks.values_mut() {
+            self.has_changed |= sink.pause.take_if(|pause| pause.has_ended()).is_some();
+        }
         self.members.take_change() | std::mem::take(&mut self.has_changed)
     }
 
@@ -179,7 +187,15 @@ impl Cluster {
                 let sink = SinkResource {
                     metadata,
                     spec,
-                    is_paused: parse_or_default::<String>(fields.state.as_deref()) == "paused",
+                    pause: declared_pause(
+                        parse_or_default::<String>(fields.state.as_deref()) == "paused",
+                        object
+                            .annotation(PAUSED_UNTIL_ANNOTATION)
+                            .map(String::as_str),
+                        object
+                            .annotation(PAUSE_REASON_ANNOTATION)
+                            .map(String::as_str),
+                    ),
                     restart: object.annotation(RESTART_ANNOTATION).cloned(),
                     status: parse_or_default(object.status.as_deref()),
                 };
@@ -207,8 +223,53 @@ impl Cluster {
     }
 }
 
+/// Returns the pause that `spec.state` or the time `until` asks for. A time never ends a pause by
+/// `spec.state`, because it may be left from an earlier one. An invalid time pauses the sink for good.
+fn declared_pause(is_paused: bool, until: Option<&str>, reason: Option<&str>) -> Option<Pause> {
+    if is_paused {
+        return Some(Pause::new(reason, None));
+    }
+    let Ok(until) = until?.parse::<Timestamp>() else {
+        let reason = format!("the annotation {PAUSED_UNTIL_ANNOTATION} is not an RFC 3339 time");
+        return Some(Pause::new(Some(&reason), None));
+    };
+    let pause = Pause::new(reason, Some(until.as_millisecond().try_into().ok()?));
+    (!pause.has_ended()).then_some(pause)
+}
+
 fn key(object: &Object) -> Key {
     let metadata = &object.metadata;
     let or_empty = |part: &Option<String>| part.clone().unwrap_or_default();
     (or_empty(&metadata.namespace), or_empty(&metadata.name))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_annotation_pauses_until_its_time_and_never_ends_a_paused_state() {
+        let past = Some("2020-01-01T00:00:00Z");
+        assert_eq!(declared_pause(false, None, Some("old")), None);
+        assert_eq!(declared_pause(false, past, None), None);
+        assert_eq!(declared_pause(true, past, None), Some(Pause::default()));
+        assert_eq!(
+            declared_pause(false, Some("2200-01-01T00:00:00Z"), Some("disk")),
+            Some(Pause::new(Some("disk"), Some(7_258_118_400_000)))
+        );
+        let invalid = declared_pause(false, Some("2h"), None).unwrap();
+        assert!(invalid.until.is_none() && invalid.reason.unwrap().contains("RFC 3339"));
+    }
+
+    #[test]
+    fn the_end_of_a_pause_is_a_change() {
+        let mut cluster = Cluster::default();
+        let sink = SinkResource {
+            pause: Some(Pause::new(None, Some(1))),
+            ..SinkResource::default()
+        };
+        cluster.sinks.insert(Key::default(), sink);
+        assert!(cluster.take_change() && !cluster.take_change());
+        assert_eq!(cluster.sinks[&Key::default()].pause, None);
+    }
 }

@@ -33,6 +33,13 @@ pub enum ReplayError {
         /// The sink id in the configuration.
         expected: String,
     },
+    /// The arguments of a resend do not fit the sink.
+    Request(Message),
+    /// Materialize no longer has the changes that a resend asks for.
+    PeriodLost {
+        /// The first timestamp whose changes it has, if the catalog shows that.
+        earliest: Option<Timestamp>,
+    },
     /// The subscription that reads the view violated the protocol.
     #[error(transparent)]
     Stream(#[from] StreamError),
@@ -65,6 +72,10 @@ impl ReplayError {
                  {expected:?}"
             ))
             .advise("select others with --sink-id"),
+            Self::Request(message) => message.clone(),
+            Self::PeriodLost { .. } => Message::new(
+                "nothing was sent, because Materialize no longer has the changes of that period",
+            ),
             Self::Stream(error) => Message::new(error),
             Self::Page(error) => {
                 Message::new(format!("a page of the target cannot be read: {error}"))
@@ -110,12 +121,15 @@ pub enum Stays {
     PossibleLeftover,
     /// The event is outdated, and the receiver has not accepted the current row that must follow it.
     NoFollowUp,
+    /// The row has left the view since a resend selected it.
+    LeftView,
 }
 
 impl std::fmt::Display for Stays {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(match self {
             Self::KeyViolation => "several rows still have its key",
+            Self::LeftView => "its row has left the view meanwhile",
             Self::NoValues => "an older version wrote it without values that are now required",
             Self::OtherColumns => "its columns no longer match the view",
             Self::Refused => {

@@ -42,6 +42,8 @@ pub struct ViewReplay {
     pub(crate) as_of: Timestamp,
     /// See [`ReplayOptions::keeps_deleted_rows`](crate::read::ReplayOptions::keeps_deleted_rows).
     pub(crate) keeps_deleted_rows: bool,
+    /// See [`ReplayOptions::resends_rows`](crate::read::ReplayOptions::resends_rows).
+    pub(crate) omits_deletes: bool,
     /// Whether the target replaces a row even by one with the same timestamp, as a transactional one does.
     pub(crate) ignores_timestamps: bool,
     started: bool,
@@ -106,6 +108,7 @@ impl ViewReplay {
             last,
             as_of: last.saturating_sub(1),
             keeps_deleted_rows: false,
+            omits_deletes: false,
             ignores_timestamps: false,
             started: false,
             progress: 0,
@@ -320,6 +323,8 @@ impl ViewReplay {
             }
             let stays = if entry.category == POSSIBLE_LEFTOVER {
                 Stays::PossibleLeftover
+            } else if self.omits_deletes {
+                Stays::LeftView
             } else if self.keeps_deleted_rows && kept::has_row(&entry) {
                 Stays::OnlyCopy
             } else {

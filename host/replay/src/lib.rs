@@ -14,6 +14,7 @@
 //!
 //! Like the protocol, this crate must not contain I/O, async, a clock or randomness.
 
+pub mod condition;
 mod counted;
 mod entries;
 mod error;
@@ -25,6 +26,7 @@ mod keyed;
 mod outcome;
 pub mod plan;
 pub mod read;
+pub mod resend;
 #[cfg(test)]
 mod tests;
 mod versions;

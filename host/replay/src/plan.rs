@@ -9,7 +9,7 @@ use mz_sink_core::session::{SessionConfig, SessionError};
 use mz_sink_core::types::{Envelope, View};
 
 use super::read::{Committed, ReplayOptions, ViewRead};
-use super::{Entries, ReplayError, Replayed, Stays, events, follow_up, versions};
+use super::{Entries, ReplayError, Replayed, Stays, events, follow_up, kept, versions};
 
 /// How far the catalog's write frontier may trail a view's changes, in milliseconds.
 const CATALOG_LAG_MS: u64 = 60_000;
@@ -124,7 +124,11 @@ pub fn for_current_rows<'a>(
     entries: impl IntoIterator<Item = &'a Entry>,
 ) -> SessionConfig {
     let mut config = config.clone();
-    let is_key = |entry: &Entry| entry.is_duplicated_key() || follow_up::is_placeholder(entry);
+    let is_key = |entry: &Entry| {
+        entry.is_duplicated_key()
+            || entry.category == kept::WRONG
+            || follow_up::is_placeholder(entry)
+    };
     if options.pairs_rows && entries.into_iter().any(is_key) {
         config.envelope = Envelope::Upsert;
     }

@@ -54,6 +54,9 @@ pub struct ReplayOptions {
     /// Whether the target keeps the rows that have left their view. A delete then does not make up
     /// for a rejected row.
     pub keeps_deleted_rows: bool,
+    /// Whether the entries are rows that an operator sends again. The worker has delivered every
+    /// change of their keys, so none of them needs a delete.
+    pub resends_rows: bool,
 }
 
 impl ReplayOptions {
@@ -362,7 +365,9 @@ impl ViewRead {
         let mut replay =
             ViewReplay::new(sink_id, index, &self.view, envelope, self.upper(), entries)?;
         replay.keeps_deleted_rows = self.options.keeps_deleted_rows;
-        replay.ignores_timestamps = self.config.guarantee == Guarantee::Transactional;
+        replay.omits_deletes = self.options.resends_rows;
+        replay.ignores_timestamps = self.config.guarantee == Guarantee::Transactional
+            || (self.options.resends_rows && self.has_receiver());
         Ok(replay)
     }
 

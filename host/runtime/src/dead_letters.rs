@@ -1,5 +1,6 @@
 //! Lists, replays and discards dead letters.
 
+mod attempts;
 mod count;
 mod delivered;
 mod locate;
@@ -22,7 +23,7 @@ use mz_sink_core::session::SessionError;
 use mz_sink_driver::{LetterFile, RepairHooks, ReplayFailure};
 use mz_sink_message::{Message, command, plural, setting};
 use mz_sink_replay::read::ReplayOptions;
-use mz_sink_replay::{Entries, Replayed};
+use mz_sink_replay::{Entries, ReplayError, Replayed};
 
 use crate::checkpoint_ops::write_failure;
 use crate::deployment::Deployment;
@@ -130,6 +131,32 @@ pub fn remove(store: &mut dyn LetterStore, mut selected: Selected) -> Result<Str
     Ok(format!("{} discarded", counted(ids.len())))
 }
 
+/// The memory that a replay needs for each byte of a dead letter whose values it sends.
+pub(crate) const MEMORY_PER_BYTE: usize = 8;
+
+/// The memory that a replay needs for a dead letter whose key it reads from the view.
+pub(crate) const MEMORY_PER_KEY: usize = 256;
+
+/// The memory below which a part would save little, and cost another read of its views.
+pub(crate) const MIN_PART_BYTES: usize = 16 << 20;
+
+/// Returns the options of a replay that follow from the sink's keywords and settings.
+pub(crate) fn replay_options(deployment: &Deployment) -> ReplayOptions {
+    let declaration = &deployment.inspection.declaration;
+    let settings = &deployment.config.sink;
+    let is_set = |name: &str| !settings[name].is_null();
+    ReplayOptions {
+        keeps_deleted_rows: declaration
+            .keeps_deleted_rows
+            .as_deref()
+            .is_some_and(is_set),
+        stores_state: declaration.stores_state.holds(settings),
+        replays_snapshots: declaration.replays_snapshots.holds(settings),
+        pairs_rows: deployment.pairs_rows(),
+        ..ReplayOptions::default()
+    }
+}
+
 /// Writes the keys of `entries` as their views have them, for a replay or a repair.
 pub(crate) async fn rewrite(
     deployment: &Deployment,
@@ -163,6 +190,9 @@ pub fn replay_failure(error: ReplayFailure) -> Failure {
                 ),
         ),
         ReplayFailure::Session(cause) => Failure::of_session(cause),
+        ReplayFailure::Replay(ReplayError::Request(message)) => {
+            Failure::usage("arguments", message.clone())
+        }
         ReplayFailure::Write(cause) => write_failure(cause),
         _ => Failure::failed("dead-letter", error.message()),
     }

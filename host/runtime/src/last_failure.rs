@@ -88,12 +88,14 @@ pub fn files(config: &Config) -> Vec<PathBuf> {
 /// Returns an error if a file cannot be deleted.
 pub fn remove(config: &Config) -> Result<(), Failure> {
     use failure_file::{
-        DELIVERED_EXTENSION, EXTENSION, HOLDER_EXTENSION, RENEWAL_EXTENSION, RUN_EXTENSION,
+        ATTEMPTS_EXTENSION, DELIVERED_EXTENSION, EXTENSION, HOLDER_EXTENSION, RENEWAL_EXTENSION,
+        RUN_EXTENSION,
     };
     [
         EXTENSION,
         RUN_EXTENSION,
         DELIVERED_EXTENSION,
+        ATTEMPTS_EXTENSION,
         HOLDER_EXTENSION,
         RENEWAL_EXTENSION,
     ]

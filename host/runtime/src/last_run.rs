@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 use crate::failure::Failure;
 use crate::last_failure::{self, LastFailure, now_ms};
 use crate::route::Route;
-use crate::state::{address, failure_file, record};
+use crate::state::{address, failure_file, pause_file, record};
 
 /// A process that has not touched its record for this long counts as unresponsive.
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -177,6 +177,11 @@ impl LastRun {
             }
         }
         run
+    }
+
+    /// Returns the path of the pause file of the sink that this run belongs to.
+    pub fn pause_file(&self) -> PathBuf {
+        self.path.with_file_name(pause_file::NAME)
     }
 
     /// Reads the last failure of the sink that this run belongs to.

@@ -28,6 +28,8 @@ pub mod dead_letters;
 pub mod declared_columns;
 pub mod deployment;
 pub mod escape;
+#[doc(hidden)]
+pub mod explain;
 mod failure;
 mod fall_through;
 pub mod fetch;
@@ -54,6 +56,8 @@ pub mod preparation;
 pub mod previous_rows;
 #[doc(hidden)]
 pub mod private_file;
+#[doc(hidden)]
+pub mod resend;
 #[doc(hidden)]
 pub mod route;
 mod sandbox;

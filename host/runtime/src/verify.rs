@@ -25,6 +25,7 @@ use mz_sink_message::{command, short_command};
 
 use crate::{Deployment, Failure, dead_letters};
 use pacing::ReadPacer;
+pub(crate) use repair::write_rows;
 pub use repair::{Repaired, repair};
 pub use schedule::commented_settings;
 pub(crate) use schedule::{Verifier, checks_at_start, is_enabled};
@@ -236,7 +237,9 @@ pub fn failure(error: VerifyFailure) -> Failure {
     // Avoid exit code 1 for errors, because `verify` uses it to report that the target differs.
     let code = match &error {
         VerifyFailure::Session(cause) => cause.code(),
-        VerifyFailure::NoView(..) => return Failure::usage("arguments", message),
+        VerifyFailure::NoView(..) | VerifyFailure::Request(_) => {
+            return Failure::usage("arguments", message);
+        }
         VerifyFailure::NotReadable => return Failure::usage("component", message),
         VerifyFailure::HistoryLost(_) => "history-lost",
         VerifyFailure::NothingCommitted => "nothing-committed",

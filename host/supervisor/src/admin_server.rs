@@ -12,6 +12,7 @@ use mz_sink_runtime::Failure;
 use crate::admin::{self, SinkOperations, deployed};
 use crate::monitor::Monitor;
 use crate::names::{admin_name, pause_file};
+use crate::pause;
 
 /// The admin API's listeners, tokens and operations.
 pub struct AdminServer {
@@ -105,10 +106,11 @@ impl AdminServer {
 pub fn record(fleet: &Fleet, name: &SinkName, sink: Option<&TenantSink>) -> Arc<Record> {
     let own = admin_name(name);
     fleet.get(&own).unwrap_or_else(|| {
-        let pause_file = sink.and_then(pause_file);
-        let declared = sink.and_then(|sink| sink.paused);
-        let is_paused = declared.unwrap_or_else(|| pause_file.is_some_and(|file| file.exists()));
-        let record = Record::new(own, format!("{}.{}", name.tenant, name.sink), is_paused);
+        let is_declared = sink.is_some_and(|sink| sink.paused == Some(true));
+        let record = Record::new(own, format!("{}.{}", name.tenant, name.sink), is_declared);
+        if let Some(file) = sink.and_then(pause_file) {
+            record.pause(pause::read(&file));
+        }
         fleet.add(record.clone());
         record
     })

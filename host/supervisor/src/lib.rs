@@ -39,6 +39,8 @@ mod lifecycle;
 pub mod locate;
 mod monitor;
 mod names;
+#[doc(hidden)]
+pub mod pause;
 pub mod plan;
 mod reconcile;
 mod resources;

@@ -90,6 +90,7 @@ impl Sinks {
         let Some(operations) = operations.upgrade() else {
             return;
         };
+        operations.refresh_pauses();
         self.counts.retain(|_, task| {
             let Some(counts) = task.now_or_never() else {
                 return true;

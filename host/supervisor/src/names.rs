@@ -4,9 +4,7 @@ use std::path::PathBuf;
 
 use mz_sink_admin::Name;
 use mz_sink_config::tenants::{SinkName, TenantSink};
-
-/// This file in the folder of a sink says that an operator has paused it.
-pub const PAUSED: &str = "paused";
+use mz_sink_runtime::state::pause_file;
 
 /// The name of a sink in the directory.
 pub fn sink_name(name: &Name) -> SinkName {
@@ -25,5 +23,5 @@ pub(crate) fn admin_name(name: &SinkName) -> Name {
 
 pub(crate) fn pause_file(sink: &TenantSink) -> Option<PathBuf> {
     let folder = sink.config.buffer.dir.as_ref()?;
-    sink.paused.is_none().then(|| folder.join(PAUSED))
+    sink.paused.is_none().then(|| folder.join(pause_file::NAME))
 }

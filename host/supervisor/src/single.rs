@@ -5,7 +5,7 @@ use std::sync::Arc;
 use mz_sink_admin::{Fleet, Name, RecentLog, Record};
 use mz_sink_config::{ComponentPlace, Config};
 use mz_sink_health::Activity;
-use mz_sink_message::{Message, command};
+use mz_sink_runtime::state::pause_file;
 use mz_sink_runtime::{Failure, Worker, WorkerContext};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -29,11 +29,13 @@ pub fn single_record(config: &Config) -> Arc<Record> {
 /// the sink, whose status is kept in `record`. `on_start` is called before each worker runs.
 ///
 /// # Errors
-/// Returns the first failure of a worker, which is not restarted.
+/// Returns the first failure of a worker, which is not restarted. With `is_once`, a pause is an error
+/// too, because nobody waits to resume a scheduled run.
 pub async fn run_single(
     record: Arc<Record>,
     component: &ComponentPlace,
     config: Config,
+    is_once: bool,
     log: RecentLog,
     mut shutdown: watch::Receiver<bool>,
     on_start: impl Fn(&mut Worker),
@@ -48,10 +50,14 @@ pub async fn run_single(
         let request = *requests.borrow_and_update();
         if request.rests() {
             record.is(Activity::Paused);
-            if request.is_paused {
-                let paused =
-                    Message::new("paused").advise_with("run {} to continue", [command("resume")]);
-                tracing::info!(message = paused.logged());
+            if let Some(pause) = record.current_pause() {
+                if is_once {
+                    let message = pause
+                        .message()
+                        .after("the sink has not caught up, because ");
+                    return Err(Failure::failed("paused", message));
+                }
+                tracing::info!(message = pause.message().after("paused: ").logged());
             }
             tokio::select! {
                 _ = requests.changed() => continue,
@@ -120,10 +126,11 @@ fn operations(component: &ComponentPlace, config: &Config, record: &Arc<Record>)
         config: config.clone(),
         loaded: None,
         accounting: None,
-        pause_file: None,
+        pause_file: Some(pause_file::path(config)),
         is_pause_declared: false,
     };
-    operations.set([(record.name.clone(), Some(deployed))].into_iter());
+    // The record must be in the fleet first, so that it gets the stored pause.
     fleet.add(record.clone());
+    operations.set([(record.name.clone(), Some(deployed))].into_iter());
     operations
 }

@@ -30,7 +30,7 @@ pub const ALL: &[Scenario] = &[
         sinks: Sink::ALL,
         size: rows_or_events,
         unit: "rows",
-        run: |site, rows| Box::pin(delivery(site, rows)),
+        run: |site, rows| Box::pin(delivery(site, rows, "explain --row id=1")),
     },
     Scenario {
         name: "routed",
@@ -134,8 +134,8 @@ fn dead_letters(sink: Sink, rows: u64) -> u64 {
     rows * 160 / sink.refused_bytes() as u64
 }
 
-/// The life of a sink, from `check` to `retire`.
-async fn delivery(site: &mut Site, rows: u64) -> Result<()> {
+/// The life of a sink, from `check` to `retire`. `explain` is that command with the key of a row.
+async fn delivery(site: &mut Site, rows: u64, explain: &str) -> Result<()> {
     site.insert(0..rows, SMALL)?;
     site.measure("check", "check").await?;
     site.measure("snapshot", RUN).await?;
@@ -149,6 +149,11 @@ async fn delivery(site: &mut Site, rows: u64) -> Result<()> {
         site.measure("status --rows", "status --rows").await?;
         site.measure("verify", "verify --memory 16MiB").await?;
     }
+    site.measure("explain", explain).await?;
+    site.measure("resend of 100 rows", "resend --where id<100 --yes")
+        .await?;
+    site.measure("resend of every row", "resend --where id>=0 --yes")
+        .await?;
     site.measure("resnapshot", "resnapshot --yes").await?;
     site.measure("second snapshot", RUN).await?;
     site.measure("retire", "retire --yes").await?;
@@ -164,13 +169,13 @@ async fn routed(site: &mut Site, rows: u64) -> Result<()> {
         Sink::OpenSearch => "sink.index = 'bench-{flag}'",
         _ => "sink.streams.bench = 'bench:{flag}'",
     })?;
-    delivery(site, rows).await
+    delivery(site, rows, "explain --row id=1 --row flag=t").await
 }
 
 /// [`delivery`] to a history of this `kind`.
 async fn history(site: &mut Site, rows: u64, kind: &str) -> Result<()> {
     site.configure(&format!("sink.tables.{TABLE}.history = '{kind}'"))?;
-    delivery(site, rows).await
+    delivery(site, rows, "explain --row id=1").await
 }
 
 async fn resync(site: &mut Site, rows: u64) -> Result<()> {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use axum::Json;
+use axum::body::Bytes;
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 use mz_sink_message::Message;
@@ -14,6 +15,7 @@ use super::Admin;
 use super::caller::{Sink, SinkPath, Writer, unauthorized};
 use crate::access::Caller;
 use crate::audit::Busy;
+use crate::pause::PauseOptions;
 use crate::problem::Problem;
 use crate::queue::Permit;
 use crate::record::{Name, Record};
@@ -171,12 +173,15 @@ impl FromRequestParts<Admin> for Action {
 }
 
 impl Action {
-    /// Pauses the sink, or lets it go on.
-    async fn pause(self, is_paused: bool) -> Answer {
+    /// Pauses the sink, or resumes it for `None`.
+    async fn pause(self, options: Option<PauseOptions>) -> Answer {
         let operations = self.audited.admin.operations.clone();
         let sink = self.sink.clone();
+        let is_paused = options.is_some();
+        let about = json!(options).to_string();
         let work = async move {
-            let text = match (is_paused, operations.pause(&sink, is_paused)?) {
+            let pause = options.map(|options| options.start(sink.current_pause()));
+            let text = match (is_paused, operations.pause(&sink, pause)?) {
                 (true, true) => "pausing after the write in flight",
                 (true, false) => "already paused",
                 (false, true) => "resuming from the last commit",
@@ -185,16 +190,22 @@ impl Action {
             Ok(text.to_owned())
         };
         let action = if is_paused { "pause" } else { "resume" };
-        self.audited.run(action, "", work).await
+        self.audited.run(action, &about, work).await
     }
 }
 
-/// Pause a sink. It stops after the write in flight. Materialize continues to compact its history.
+/// Pause a sink, also across restarts. It stops after the write in flight. Materialize continues to
+/// compact its history.
 #[utoipa::path(post, path = "/api/v1/sinks/{tenant}/{sink}/pause", tag = "actions",
     params(SinkPath),
+    request_body = Option<PauseOptions>,
     responses((status = 200, body = Done), (status = 403, body = Problem, content_type = "application/problem+json")))]
-pub(super) async fn pause(action: Action) -> Answer {
-    action.pause(true).await
+pub(super) async fn pause(action: Action, body: Bytes) -> Answer {
+    let body = body.trim_ascii();
+    let body = if body.is_empty() { b"null" } else { body };
+    let options: Option<PauseOptions> = serde_json::from_slice(body)
+        .map_err(|error| Problem::bad_request("body", Message::new(error)))?;
+    action.pause(Some(options.unwrap_or_default())).await
 }
 
 /// Resume a paused sink.
@@ -202,7 +213,7 @@ pub(super) async fn pause(action: Action) -> Answer {
     params(SinkPath),
     responses((status = 200, body = Done), (status = 403, body = Problem, content_type = "application/problem+json")))]
 pub(super) async fn resume(action: Action) -> Answer {
-    action.pause(false).await
+    action.pause(None).await
 }
 
 /// Restart a sink, including one that has failed and needs an operator.

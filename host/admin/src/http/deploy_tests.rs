@@ -25,8 +25,8 @@ const REMOTE: &str = "192.0.2.1:1";
 struct Uploads(Mutex<Vec<(String, Option<Vec<u8>>)>>);
 
 impl Operations for Uploads {
-    fn pause(&self, sink: &Record, is_paused: bool) -> Result<bool, Problem> {
-        Ok(sink.pause(is_paused))
+    fn pause(&self, sink: &Record, pause: Option<crate::Pause>) -> Result<bool, Problem> {
+        Ok(sink.pause(pause))
     }
     fn resnapshot(&self, _: Name, _: Vec<String>) -> Work<'_> {
         panic!("`recover` replaces this")
@@ -138,6 +138,9 @@ async fn only_a_recovery_token_lets_a_tenant_recover_and_only_its_own_sinks() {
         (r#"POST verify {"values":true}"#, "no-values", "ok"),
         ("GET dead-letters/1", "no-values", "ok"),
         ("POST repair {}", "ok", "ok"),
+        (r#"POST explain {"row":{"k":"7"}}"#, "ok", "ok"),
+        (r#"POST resend {"since":1}"#, "ok", "ok"),
+        (r#"POST resend {"where":"k=7"}"#, "no-values", "ok"),
     ] {
         for (peer, token, sink, expected) in [
             (LOOPBACK, OPS, "acme/a", operator),

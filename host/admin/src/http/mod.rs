@@ -111,6 +111,8 @@ fn api() -> OpenApiRouter<Admin> {
         .routes(routes!(recovery::discard))
         .routes(routes!(recovery::verify))
         .routes(routes!(recovery::repair))
+        .routes(routes!(recovery::explain))
+        .routes(routes!(recovery::resend))
 }
 
 /// The OpenAPI description of the API, as JSON.

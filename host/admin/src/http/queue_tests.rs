@@ -26,8 +26,8 @@ struct Gated {
 }
 
 impl Operations for Gated {
-    fn pause(&self, sink: &Record, is_paused: bool) -> Result<bool, Problem> {
-        Ok(sink.pause(is_paused))
+    fn pause(&self, sink: &Record, pause: Option<crate::Pause>) -> Result<bool, Problem> {
+        Ok(sink.pause(pause))
     }
     fn resnapshot(&self, _: Name, _: Vec<String>) -> Work<'_> {
         panic!("`recover` replaces this")

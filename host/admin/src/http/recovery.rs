@@ -1,4 +1,4 @@
-//! Dead letters, the last failure, `verify` and `resnapshot`.
+//! Dead letters, the last failure, `verify`, `explain`, `resend` and `resnapshot`.
 //!
 //! | caller | lists dead letters | sees keys, runs commands | sees other values |
 //! | --- | --- | --- | --- |
@@ -22,8 +22,8 @@ use crate::access::{Caller, Scope};
 use crate::audit::Busy;
 use crate::problem::Problem;
 use crate::recovery::{
-    ActionError, Command, DeadLetterSummary, RepairOptions, RepairReport, ReplayReport,
-    VerifyOptions, ViewReport,
+    ActionError, Command, DeadLetterSummary, ExplainOptions, Explanation, RepairOptions,
+    RepairReport, ReplayReport, ResendOptions, ResendReport, VerifyOptions, ViewReport,
 };
 
 type Response = Result<Json<Value>, ActionError>;
@@ -295,4 +295,52 @@ pub(super) async fn repair(sink: Recoverable, Body(options): Body<RepairOptions>
     let about = options.view.clone().unwrap_or_default();
     sink.change(action, &about, Command::Repair(options), Some(slot))
         .await
+}
+
+/// Explain why one row is in the target as it is. Its values require a recovery token or the socket.
+#[utoipa::path(post, path = "/api/v1/sinks/{tenant}/{sink}/explain", tag = "actions",
+    params(SinkPath),
+    request_body = ExplainOptions,
+    responses((status = 200, body = Explanation), (status = 409, body = Problem, content_type = "application/problem+json")))]
+pub(super) async fn explain(sink: Recoverable, Body(options): Body<ExplainOptions>) -> Response {
+    let audited = &sink.0;
+    let _permit = audited.enqueue().await?;
+    audited.log_start("explain");
+    let sees_values = sink.require_values().is_ok();
+    let command = Command::Explain {
+        options,
+        sees_values,
+    };
+    let operations = &audited.admin.operations;
+    operations
+        .recover(audited.name.clone(), command)
+        .await
+        .map(Json)
+}
+
+/// Send some rows, or the events of a period, again. Responds when they are sent. If the client
+/// disconnects, it stops after the current part.
+#[utoipa::path(post, path = "/api/v1/sinks/{tenant}/{sink}/resend", tag = "actions",
+    params(SinkPath),
+    request_body = ResendOptions,
+    responses(
+        (status = 200, body = ResendReport),
+        (status = 403, body = Problem, content_type = "application/problem+json"),
+        (status = 409, body = Problem, content_type = "application/problem+json"),
+    ))]
+pub(super) async fn resend(sink: Recoverable, Body(options): Body<ResendOptions>) -> Response {
+    // The number of rows that match a condition would reveal their values.
+    if options.condition.is_some() {
+        sink.require_values()?;
+    }
+    let slot = sink.0.begin_for_tenant("`resend`")?;
+    let action = if options.dry_run {
+        "resend-dry-run"
+    } else {
+        "resend"
+    };
+    let about = serde_json::json!(options).to_string();
+    let (_connected, disconnected) = tokio::sync::oneshot::channel();
+    let command = Command::Resend(options, disconnected);
+    sink.change(action, &about, command, Some(slot)).await
 }

@@ -30,9 +30,9 @@ impl Notes {
 }
 
 impl Operations for Notes {
-    fn pause(&self, sink: &Record, is_paused: bool) -> Result<bool, Problem> {
-        drop(self.note(format!("{} paused: {is_paused}", sink.name)));
-        Ok(sink.pause(is_paused))
+    fn pause(&self, sink: &Record, pause: Option<crate::Pause>) -> Result<bool, Problem> {
+        drop(self.note(format!("{} paused: {}", sink.name, pause.is_some())));
+        Ok(sink.pause(pause))
     }
     fn resnapshot(&self, name: Name, views: Vec<String>) -> Work<'_> {
         let noted = self.note(format!("resnapshot {name} {views:?}"));
@@ -270,7 +270,7 @@ async fn an_action_that_is_repeated_is_done_once() {
     restart("two").await;
     assert_eq!(record.wish().restarts, 2);
     // The first answer comes again, also when it would be another one now.
-    record.pause(true);
+    record.pause(Some(crate::Pause::default()));
     assert_eq!(restart("one").await, StatusCode::OK);
     assert_eq!(restart("three").await, StatusCode::CONFLICT);
 }

@@ -18,11 +18,13 @@ const SHARED_ID: [&str; 5] = [
 ];
 
 /// The commands whose arguments select a sink as those of advised commands do.
-const SELECTING: [&str; 9] = [
+const SELECTING: [&str; 11] = [
     "check",
     "checkpoint",
     "dlq",
+    "explain",
     "inspect",
+    "resend",
     "resnapshot",
     "retire",
     "run",

@@ -1,4 +1,4 @@
-//! Lets `verify --repair` and `dlq replay` work on a stopped sink whose history is lost.
+//! Lets `verify --repair`, `dlq replay` and `resend` work on a stopped sink whose history is lost.
 
 use std::io::{IsTerminal, stdin};
 

@@ -20,6 +20,7 @@ pub mod emulate;
 mod emulated;
 mod endpoints;
 pub mod example_config;
+pub mod explain;
 mod hidden_values;
 pub mod init;
 pub mod inspect;
@@ -33,6 +34,7 @@ pub mod plan;
 #[cfg(not(server_only))]
 pub mod record;
 pub mod remote;
+pub mod resend;
 pub mod run;
 mod runtime;
 pub mod serve;

@@ -145,6 +145,7 @@ fn start(arguments: &Arguments) -> Result<(), Failure> {
             record.clone(),
             &component,
             config,
+            arguments.once,
             log,
             shutdown.clone(),
             on_start,
@@ -162,6 +163,8 @@ fn start(arguments: &Arguments) -> Result<(), Failure> {
             publisher.publish(&record, &mut recorder);
         };
         recorder.end(match &result {
+            // `status` reads the pause itself, and must not report it after `resume`.
+            Err(error) if error.code() == "paused" => RunOutcome::Stopped,
             Err(error) => error.into(),
             Ok(()) if *shutdown.borrow() => RunOutcome::Stopped,
             Ok(()) if arguments.once => RunOutcome::CaughtUp,

@@ -80,6 +80,12 @@ impl<'a> ReadPlan<'a> {
         }
     }
 
+    /// Restricts the read to the rows that satisfy the SQL predicate `filter`.
+    pub(crate) fn with_filter(mut self, filter: Option<String>) -> Self {
+        self.relation.filter = filter;
+        self
+    }
+
     pub(crate) fn is_sliced(&self) -> bool {
         self.slices > 1
     }

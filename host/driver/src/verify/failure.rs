@@ -22,6 +22,8 @@ pub enum VerifyFailure {
     /// The requested view is not configured. Holds the requested name and the list of configured
     /// names.
     NoView(String, String),
+    /// The arguments of `explain` do not select a row.
+    Request(Message),
     /// The component does not export `read-back`.
     NotReadable,
     /// The sink returned an invalid page of rows.
@@ -50,6 +52,7 @@ impl VerifyFailure {
                 Message::new(format!("there is no view {name:?}; the views are: {views}"))
                     .advise("pass one of them")
             }
+            Self::Request(message) => message.clone(),
             Self::NotReadable => Message::new(
                 "this sink cannot read its target back, so there is nothing to compare",
             )

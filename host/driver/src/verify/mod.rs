@@ -13,6 +13,7 @@ mod partitions;
 mod parts;
 mod record;
 mod retry;
+mod row;
 mod target;
 mod view;
 mod view_rows;
@@ -40,6 +41,7 @@ use columns::ListedColumns;
 pub use failure::VerifyFailure;
 pub use overlap::overlapping_views;
 use parts::{Expired, Listing, Parts, Sample};
+pub use row::{FoundRow, RowRequest, TargetListing, find_row};
 use view::{ReadUntil, ViewSubscription};
 use view_rows::ViewRows;
 

@@ -95,7 +95,8 @@ impl Controller {
             let name = local.admission.as_ref().ok().cloned();
             let record = name.as_ref().and_then(|name| record(&self.fleet, name));
             if let Some(record) = &record {
-                record.pause(local.assigned.is_paused);
+                let details = || sink.pause.clone().unwrap_or_default();
+                record.pause(local.assigned.is_paused.then(details));
             }
             // While it waits for a successor, a pod applies no new spec, but its statuses stay true.
             let is_last_owner =

@@ -131,7 +131,7 @@ impl Controller {
                 spec: sink.spec.clone(),
                 assigned: AssignedSink {
                     document: documents::sink(&sink.spec),
-                    is_paused: sink.is_paused,
+                    is_paused: sink.pause.is_some(),
                     takeovers: 0,
                 },
                 source: None,
@@ -151,13 +151,13 @@ impl Controller {
             }
             // A pod that is handing over must not start a worker, which would fence the new owner.
             if role == Role::Owner {
-                local.assigned.is_paused = sink.is_paused;
+                local.assigned.is_paused = sink.pause.is_some();
                 if local.spec != sink.spec {
                     local.spec = sink.spec.clone();
                     local.assigned.document = documents::sink(&sink.spec);
                 }
             }
-            local.assigned.is_paused |= sink.is_paused;
+            local.assigned.is_paused |= sink.pause.is_some();
             sinks.insert(key.clone(), local);
         }
         self.sinks = sinks;

@@ -11,7 +11,7 @@ pub const PROGRAM: &str = "mz-wasm-sink ";
 
 /// The commands that a message can advise, as
 /// `(name, reads the sink's configuration, can be sent to a server)`.
-pub(super) const COMMANDS: [(&str, bool, bool); 21] = [
+pub(super) const COMMANDS: [(&str, bool, bool); 22] = [
     ("check", true, false),
     ("checkpoint accept-component", true, false),
     ("checkpoint accept-endpoint", true, false),
@@ -26,6 +26,7 @@ pub(super) const COMMANDS: [(&str, bool, bool); 21] = [
     ("logs", false, true),
     ("pause", false, true),
     ("remove", false, true),
+    ("resend", true, true),
     ("resnapshot", true, true),
     ("restart", false, true),
     ("resume", false, true),
@@ -35,15 +36,16 @@ pub(super) const COMMANDS: [(&str, bool, bool); 21] = [
     ("verify", true, true),
 ];
 
-/// Commands that delete data or override a safeguard. Only the host's own messages may suggest
-/// them.
-const RESERVED: [&str; 8] = [
+/// Commands that delete or repeat data, or override a safeguard. Only the host's own messages may
+/// suggest them.
+const RESERVED: [&str; 9] = [
     "checkpoint accept-component",
     "checkpoint accept-endpoint",
     "checkpoint import",
     "checkpoint reset",
     "dlq discard",
     "remove",
+    "resend",
     "retire",
     "rollback",
 ];

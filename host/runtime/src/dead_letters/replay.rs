@@ -11,20 +11,15 @@ use mz_sink_message::plural;
 use mz_sink_replay::read::ReplayOptions;
 use mz_sink_replay::{Entries, Replayed, Stays};
 
+use super::attempts::Attempts;
 use super::delivered::Reopened;
-use super::{LetterStore, Selected, counted, rewrite};
+use super::{
+    LetterStore, MEMORY_PER_BYTE, MEMORY_PER_KEY, MIN_PART_BYTES, Selected, counted,
+    replay_options, rewrite,
+};
 use crate::deployment::Deployment;
 use crate::failure::Failure;
 use crate::worker::spill_files;
-
-/// The memory that a replay needs for each byte of a dead letter whose values it sends.
-const MEMORY_PER_BYTE: usize = 8;
-
-/// The memory that a replay needs for a dead letter whose key it reads from the view.
-const MEMORY_PER_KEY: usize = 256;
-
-/// The memory below which a part would save little, and cost another read of its views.
-const MIN_PART_BYTES: usize = 16 << 20;
 
 /// The combined results of the parts of a replay.
 #[derive(Default)]
@@ -33,10 +28,15 @@ struct Tally {
     done: BTreeSet<u128>,
     rows: usize,
     kept: BTreeMap<Stays, usize>,
+    /// The rejected keys, for a sink whose ledger does not order a replay.
+    attempts: Option<Attempts>,
 }
 
 impl Tally {
     fn add(&mut self, replayed: &[Replayed]) {
+        if let Some(attempts) = &mut self.attempts {
+            attempts.add(replayed);
+        }
         self.rows += replayed.iter().map(Replayed::rows_written).sum::<usize>();
         for (entry, stays) in replayed.iter().flat_map(Replayed::outcomes) {
             match stays {
@@ -72,19 +72,9 @@ pub async fn replay_into(
     mut selected: Selected,
     is_dry_run: bool,
 ) -> Result<(String, bool), Failure> {
-    let declaration = &deployment.inspection.declaration;
-    let settings = &deployment.config.sink;
-    let is_set = |name: &str| !settings[name].is_null();
     let options = ReplayOptions {
-        keeps_deleted_rows: declaration
-            .keeps_deleted_rows
-            .as_deref()
-            .is_some_and(is_set),
-        stores_state: declaration.stores_state.holds(settings),
-        replays_snapshots: declaration.replays_snapshots.holds(settings),
-        pairs_rows: deployment.pairs_rows(),
         is_rehearsal: is_dry_run,
-        ..ReplayOptions::default()
+        ..replay_options(deployment)
     };
     let session = deployment.session();
     let sends_events = options.sends_events(&session) || options.pairs_rows;
@@ -100,8 +90,11 @@ pub async fn replay_into(
     } else {
         |length| length * MEMORY_PER_BYTE
     };
-    let parts = selected.parts(part_bytes, cost);
     let mut tally = Tally::default();
+    if session.guarantee == Guarantee::AtLeastOnce && !is_dry_run {
+        selected.postpone(tally.attempts.insert(Attempts::read(&deployment.config)));
+    }
+    let parts = selected.parts(part_bytes, cost);
     let outcome = async {
         for part in &parts {
             let mut entries = Entries::default();
@@ -118,6 +111,12 @@ pub async fn replay_into(
         Ok::<_, Failure>(())
     }
     .await;
+    if let Some(attempts) = &mut tally.attempts {
+        if outcome.is_ok() {
+            attempts.forget(selected.keys());
+        }
+        attempts.store();
+    }
     let done = tally.done.len();
     if !is_dry_run && (outcome.is_ok() || done > 0) {
         store.retain(&|entry| !tally.done.contains(&digest(&entry.id)))?;

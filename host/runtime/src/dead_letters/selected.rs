@@ -8,6 +8,7 @@ use mz_sink_core::dead_letter::{Entry, entry};
 use mz_sink_message::Message;
 use tempfile::SpooledTempFile;
 
+use super::attempts::Attempts;
 use crate::failure::Failure;
 
 /// The bytes of dead letters that stay in memory, so that most commands need no temporary file.
@@ -21,7 +22,9 @@ pub struct Location {
     /// A digest of [`Entry::key`].
     key: u64,
     offset: u64,
-    length: usize,
+    length: u32,
+    /// See [`Attempts::last`].
+    attempt: u32,
 }
 
 /// The selected dead letters of a store. Each takes 32 bytes of memory.
@@ -56,7 +59,8 @@ impl Selected {
             position: letter.position,
             key: digest(&letter.key) as u64,
             offset,
-            length: letter.line.len(),
+            length: letter.line.len() as u32,
+            attempt: 0,
         });
         Ok(())
     }
@@ -73,7 +77,10 @@ impl Selected {
 
     /// Returns the memory that one part with all dead letters would take. See [`Self::parts`].
     pub(super) fn bytes(&self, cost: fn(usize) -> usize) -> usize {
-        let lengths = self.locations.iter().map(|location| location.length);
+        let lengths = self
+            .locations
+            .iter()
+            .map(|location| location.length as usize);
         lengths.map(cost).sum()
     }
 
@@ -85,25 +92,41 @@ impl Selected {
         self.locations.iter().map(|location| read(lines, location))
     }
 
+    /// Puts the keys that earlier replays have tried into later [parts](Self::parts), the most recently
+    /// tried last.
+    pub(super) fn postpone(&mut self, attempts: &Attempts) {
+        for location in &mut self.locations {
+            location.attempt = attempts.last(location.key);
+        }
+    }
+
+    /// Returns the digest of each dead letter's key.
+    pub(super) fn keys(&self) -> impl Iterator<Item = u64> {
+        self.locations.iter().map(|location| location.key)
+    }
+
     /// Divides the dead letters into parts of about `max_bytes`, the oldest first. All dead letters of a key
     /// are in the part of its oldest one. `cost` returns the memory for a dead letter of a given length.
-    pub(super) fn parts(
+    pub(crate) fn parts(
         &mut self,
         max_bytes: usize,
         cost: fn(usize) -> usize,
     ) -> Vec<Vec<Location>> {
         self.locations
-            .sort_unstable_by_key(|location| location.position);
+            .sort_unstable_by_key(|location| (location.attempt, location.position));
         let mut bytes_of_key = HashMap::<u64, usize>::new();
         for location in &self.locations {
-            *bytes_of_key.entry(location.key).or_default() += cost(location.length);
+            *bytes_of_key.entry(location.key).or_default() += cost(location.length as usize);
         }
         let mut part_of_key = HashMap::new();
         let mut parts: Vec<Vec<Location>> = Vec::new();
         let mut bytes = 0;
+        let mut attempt = 0;
         for location in &self.locations {
             if let Some(more) = bytes_of_key.remove(&location.key) {
-                if parts.is_empty() || bytes + more > max_bytes {
+                // A part sends its events in the order of their timestamps.
+                if parts.is_empty() || bytes + more > max_bytes || location.attempt != attempt {
+                    attempt = location.attempt;
                     parts.push(Vec::new());
                     bytes = 0;
                 }
@@ -116,7 +139,7 @@ impl Selected {
     }
 
     /// Reads one of the [parts](Self::parts).
-    pub(super) fn read(
+    pub(crate) fn read(
         &mut self,
         part: &[Location],
     ) -> impl Iterator<Item = Result<Entry, Failure>> {
@@ -128,7 +151,7 @@ fn read(lines: &mut SpooledTempFile, location: &Location) -> Result<Entry, Failu
     lines
         .seek(SeekFrom::Start(location.offset))
         .map_err(failure)?;
-    let mut line = vec![0; location.length];
+    let mut line = vec![0; location.length as usize];
     lines.read_exact(&mut line).map_err(failure)?;
     entry(&String::from_utf8_lossy(&line), location.position as usize)
         .map_err(|error| Failure::failed("dead-letter", error.message()))

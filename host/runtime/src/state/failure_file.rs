@@ -22,6 +22,9 @@ pub(crate) const RUN_EXTENSION: &str = "run";
 /// The extension of the file that says which dead letters' rows were delivered since.
 pub(crate) const DELIVERED_EXTENSION: &str = "delivered";
 
+/// The extension of the file that says which dead letters an unfinished replay has tried.
+pub(crate) const ATTEMPTS_EXTENSION: &str = "attempts";
+
 /// The extension of the file in which a long write renews its claim.
 pub(crate) const RENEWAL_EXTENSION: &str = "renewal";
 

@@ -20,6 +20,7 @@ pub(crate) mod failure_file;
 mod holder;
 mod home;
 mod named;
+pub mod pause_file;
 pub(crate) mod record;
 mod routing;
 mod selection;

@@ -198,7 +198,7 @@ pub(super) async fn withhold_unsafe_deletes(
     Ok((!views.is_empty()).then_some(Unrepaired::OtherView))
 }
 
-pub(super) async fn write_rows(
+pub(crate) async fn write_rows(
     deployment: &Deployment,
     wrong: PackedKeys,
     options: ReplayOptions,

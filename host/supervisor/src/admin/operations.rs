@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
 use mz_sink_admin::recovery::{Command, CommandResult};
-use mz_sink_admin::{Fleet, Name, Operations, Problem, Record, Upload, Work};
+use mz_sink_admin::{Fleet, Name, Operations, Pause, Problem, Record, Upload, Work};
 use mz_sink_config::tenants::TenantSink;
 use mz_sink_config::{ComponentPlace, Config};
 use mz_sink_message::Message;
@@ -14,8 +14,9 @@ use mz_sink_runtime::escape::one_line;
 use mz_sink_runtime::last_failure;
 use tokio::sync::watch;
 
-use crate::deploy::{Deployer, remove_optional};
+use crate::deploy::Deployer;
 use crate::names::{pause_file, sink_name};
+use crate::pause;
 use crate::resources::{SharedResources, lock};
 use crate::source::SinkCatalog;
 
@@ -30,10 +31,21 @@ pub struct SinkSpec {
     pub loaded: Option<LoadedComponent>,
     /// The quotas that commands are charged to.
     pub accounting: Option<Accounting>,
-    /// The marker file that persists a pause; `None` for a single sink.
+    /// The file that persists a pause, if the sink has one.
     pub pause_file: Option<PathBuf>,
     /// Whether the source of the desired state alone decides about pausing.
     pub is_pause_declared: bool,
+}
+
+impl SinkSpec {
+    fn refresh_pause(&self, record: &Record) {
+        record.set_hold_limit(self.config.source.hold_limit());
+        if let Some(file) = &self.pause_file {
+            let unstored = record.current_pause();
+            let unstored = unstored.filter(|pause| pause.is_volatile && !pause.has_ended());
+            record.pause(pause::read(file).or(unstored));
+        }
+    }
 }
 
 /// The sinks of the process, as they are deployed now.
@@ -69,11 +81,20 @@ impl SinkOperations {
         let before = std::mem::take(&mut *known);
         for (name, sink) in sinks {
             let sink = sink.map(Arc::new).or_else(|| before.get(&name).cloned());
-            let pause_file = sink.as_ref().and_then(|sink| sink.pause_file.as_ref());
-            if let Some((file, record)) = pause_file.zip(self.fleet.get(&name)) {
-                record.pause(file.exists());
+            if let Some((sink, record)) = sink.as_ref().zip(self.fleet.get(&name)) {
+                sink.refresh_pause(&record);
             }
             known.extend(sink.map(|sink| (name, sink)));
+        }
+    }
+
+    /// Follows the pauses that other processes have stored, and ends those whose time has come.
+    pub(crate) fn refresh_pauses(&self) {
+        for (record, _) in self.all() {
+            // The lock keeps `pause` from changing the file between its read and its effect.
+            if let Some(sink) = lock(&self.sinks).get(&record.name) {
+                sink.refresh_pause(&record);
+            }
         }
     }
 
@@ -153,29 +174,28 @@ impl Operations for SinkOperations {
         Box::pin(async move { self.deployer()?.remove(&name).await })
     }
 
-    fn pause(&self, sink: &Record, is_paused: bool) -> Result<bool, Problem> {
+    fn pause(&self, sink: &Record, mut pause: Option<Pause>) -> Result<bool, Problem> {
         // Hold the lock throughout, so that `set` sees the pause file and the record change
         // together.
         let sinks = lock(&self.sinks);
         let deployed = sinks.get(&sink.name).ok_or_else(unusable)?;
         if deployed.is_pause_declared {
-            let text = Message::new("this sink is a Kubernetes resource")
-                .advise("set its spec.state to paused or running");
+            let text = Message::new("this sink is a Kubernetes resource").advise(
+                "set its spec.state to paused or running, or its annotation \
+                 sink.materialize.com/paused-until",
+            );
             return Err(Problem::conflict("kubernetes", text));
         }
-        if let Some(path) = &deployed.pause_file {
-            let folder = path.parent().unwrap_or(path);
-            let written = if is_paused {
-                std::fs::create_dir_all(folder).and_then(|()| std::fs::write(path, ""))
-            } else {
-                remove_optional(path)
-            };
-            written.map_err(|error| {
-                let text = format!("{} cannot be written: {error}", path.display());
-                Problem::failed("state", text)
-            })?;
+        if let Some(path) = &deployed.pause_file
+            && let Err(message) = pause::write(path, pause.as_ref())
+        {
+            match &mut pause {
+                // `run` needs no writable state folder, and must still be able to pause without one.
+                Some(pause) if !self.is_served() && !path.exists() => pause.is_volatile = true,
+                _ => return Err(Problem::failed("state", message)),
+            }
         }
-        Ok(sink.pause(is_paused))
+        Ok(sink.pause(pause))
     }
 
     fn recover(&self, name: Name, command: Command) -> CommandResult<'_> {

@@ -1,12 +1,14 @@
 //! Runs the admin API's recovery commands beside a sink's worker.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use mz_sink_admin::recovery::{ActionError, Command, MAX_DIFFERENCES, VERIFY_MEMORY};
 use mz_sink_admin::{Name, Problem, Record};
 use mz_sink_message::{Message, setting};
 use mz_sink_runtime::escape::one_line;
+use mz_sink_runtime::resend::ResendProgress;
 use mz_sink_runtime::{Failure, dead_letters};
 use serde_json::{Value, json};
 use tokio::runtime::Handle;
@@ -102,6 +104,22 @@ impl Executor {
             Command::AcceptEnvironment => message(self.accept_environment().await?),
             Command::Verify(options) => json!(self.verify(options).await?),
             Command::Repair(options) => json!(self.repair(options).await?),
+            Command::Explain {
+                options,
+                sees_values,
+            } => json!(self.explain(options, sees_values).await?),
+            Command::Resend(options, disconnected) => {
+                let progress = ResendProgress::default();
+                let interrupt = async {
+                    drop(disconnected.await);
+                    progress.is_interrupted.store(true, Relaxed);
+                    std::future::pending().await
+                };
+                tokio::select! {
+                    report = self.resend(options, &progress) => json!(report?),
+                    never = interrupt => never,
+                }
+            }
         })
     }
 }

@@ -24,13 +24,14 @@ use mz_sink_config::tenants::{Listing, Proposal, SinkName, TenantSink};
 use mz_sink_message::{Audience, Form, Message, quoted_setting};
 use mz_sink_runtime::escape::{inline, one_line};
 use mz_sink_runtime::preparation::{self, Level};
+use mz_sink_runtime::state::pause_file;
 use mz_sink_runtime::{Builtin, last_failure};
 
 use crate::directory::read_directory;
 use crate::env;
 use crate::failure_cleanup::folder_of;
 use crate::launcher::Launcher;
-use crate::names::{PAUSED, sink_name};
+use crate::names::sink_name;
 use crate::resources::{SharedResources, lock};
 use crate::shard::Shard;
 use crate::source::WritableDirectory;
@@ -255,7 +256,7 @@ impl Deployer {
         let has_stopped = outcome::stopped(&self.fleet, name, &self.directory.reload).await;
         files.clean_up().await;
         // A later sink of this name must not start paused. Usually there is no such file.
-        let _ = std::fs::remove_file(self.state_folder(&own).join(PAUSED));
+        let _ = std::fs::remove_file(self.state_folder(&own).join(pause_file::NAME));
         self.remove_stored_failure(&own);
         let state = if has_stopped {
             "removed"

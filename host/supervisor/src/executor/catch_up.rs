@@ -7,12 +7,13 @@ use std::time::Duration;
 
 use mz_sink_config::VerifySettings;
 use mz_sink_runtime::once::OnceGuard;
+use mz_sink_runtime::state::pause_file;
 use mz_sink_runtime::{Failure, UpstreamSlot, Worker, WorkerContext, last_run};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::{Executor, Subject};
-use crate::names::PAUSED;
+use crate::pause;
 
 /// The time beyond its idle commit interval that a running worker is given to commit.
 const COMMIT_MARGIN: Duration = Duration::from_secs(3);
@@ -28,14 +29,13 @@ pub(super) struct CatchUp {
 }
 
 impl Executor {
-    /// Returns the sink's id, unless a server has recorded the sink as paused.
+    /// Returns the sink's id, unless the sink is paused.
     pub fn unpaused_sink_id(&self) -> Option<&str> {
         let Subject::Sink(sink) = &self.subject else {
             return None;
         };
-        let mut folders = sink.config.buffer.dir.iter();
-        (!folders.any(|folder| folder.join(PAUSED).exists()))
-            .then_some(sink.config.sink_id.as_str())
+        let pause = pause::read(&pause_file::path(&sink.config));
+        pause.is_none().then_some(sink.config.sink_id.as_str())
     }
 
     /// Waits for any `run --once` of this sink on this machine to end, and makes later runs wait

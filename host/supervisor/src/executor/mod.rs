@@ -1,4 +1,4 @@
-//! Runs `dlq`, `verify` and `resnapshot` for one sink.
+//! Runs `dlq`, `verify`, `explain`, `resend` and `resnapshot` for one sink.
 //!
 //! ```text
 //!   command line ──────────────────────────────────────────┐
@@ -11,6 +11,7 @@
 
 mod catch_up;
 mod dead_letters;
+mod rows;
 
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -51,6 +51,7 @@ mod renewal;
 mod restarts;
 mod resync;
 mod round_trip;
+mod runbook;
 mod schema_changes;
 mod search;
 mod serve;

@@ -69,6 +69,7 @@ impl<T: Target> Scenario<T> {
             self.unlock_dead_letters().await?;
             self.expect_refusal(&edited, command, Some(code)).await?;
             self.stop().await?;
+            self.resume_after_unlock().await?;
         }
         match edit {
             Edit::Setting | Edit::Address if random.below(2) == 0 => {

@@ -202,7 +202,11 @@ impl<T: Target> Scenario<T> {
         if self.sink.is_served() {
             return Ok(());
         }
-        self.command_if_running("resume").await
+        if self.worker.is_some() {
+            return self.command("resume").await;
+        }
+        // A pause outlasts its worker. The command fails for a sink that has never run.
+        self.attempt(&self.sink, "resume").await.map(drop)
     }
 
     fn restart_source(&mut self, loses_history: bool, random: &mut Random) -> Result<()> {

@@ -29,7 +29,7 @@ fn with_sink<T>(
 }
 
 /// A frontier as a time, with the number that Materialize uses.
-fn time(frontier: Frontier) -> String {
+pub(super) fn time(frontier: Frontier) -> String {
     match frontier {
         CLOSED => "the end of the stream: no further changes are possible".into(),
         _ => format!("{} ({frontier})", output::time(frontier)),

@@ -13,7 +13,9 @@ use mz_sink_health::verdict::Process;
 use mz_sink_message::Audience;
 use mz_sink_runtime::last_run::LastRun;
 use mz_sink_runtime::route::Route;
+use mz_sink_runtime::state::pause_file;
 use mz_sink_runtime::{ComponentPlace, Config, Deployment, Failure};
+use mz_sink_supervisor::pause;
 use serde_json::json;
 
 use super::stale::{self, StaleCheck};
@@ -174,6 +176,9 @@ async fn on_this_machine(
         let (worker, last_run) = process::observe(sink_id, &route.target, socket, last_run).await;
         let worker = worker.as_ref();
         let mut facts = Sources::new(worker, last_run, arguments.max_lag);
+        if worker.is_none() {
+            facts.pause = pause::read(&pause_file::path(&config));
+        }
         let mut reading = Box::pin(Details::read(
             &deployment,
             worker,
@@ -295,6 +300,7 @@ fn print(
     let fields = json!(StatusJson {
         summary: headline.json(route),
         health: Some(&headline.health),
+        pause: headline.pause.as_ref(),
         ..fields
     });
     output::print(&output::json(&format!("{fields}\n")))
@@ -333,6 +339,9 @@ fn on_server(sink: &remote::ServedSink, arguments: &Arguments) -> Result<(), Fai
         };
         let mut rows = Vec::from_iter(worker.lag_ms.map(|ms| ("behind by", span(ms))));
         rows.extend(stale::row(stale));
+        if report.pause.is_some() {
+            rows.push(("history", paused_history(&report)));
+        }
         rows.extend(verified.as_ref().map(verified_row));
         rows.extend(worker_rows(&report, &audience));
         let facts = Sources::new(Some(&report), None, arguments.max_lag);
@@ -366,6 +375,22 @@ fn on_server(sink: &remote::ServedSink, arguments: &Arguments) -> Result<(), Fai
         }
         output::print(if arguments.json { "" } else { "\n" })?;
         std::thread::sleep(PAUSE);
+    }
+}
+
+/// Says how long a paused sink can still resume without a gap, as far as its process knows.
+fn paused_history(report: &Status) -> String {
+    let retained = report.history_left_ms.unwrap_or_default();
+    match report.hold_left_ms {
+        Some(held) if report.is_history_held && retained <= held as i64 => {
+            format!("held for another {}", span(held))
+        }
+        _ if retained > 0 => {
+            let left = span(retained.unsigned_abs());
+            format!("{left} left to resume from the last commit")
+        }
+        _ if report.history_left_ms.is_some() => "lost: the sink resumes after a gap".into(),
+        _ => "not held; `status` on the sink's machine shows what Materialize retains".into(),
     }
 }
 

@@ -1,11 +1,13 @@
-//! `mz-wasm-sink pause`, `resume` and `restart`.
+//! `mz-wasm-sink restart`, and the requests that `pause` and `resume` send to running processes.
 
 use std::io::{IsTerminal, stdin};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use mz_sink_admin::Pause;
 use mz_sink_runtime::{Failure, random_seed};
 use reqwest::Method;
+use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::client::part;
@@ -24,25 +26,52 @@ const PAUSE_WAIT: Duration = Duration::from_secs(25);
 #[derive(clap::Args)]
 pub struct Arguments {
     /// The sink: TENANT/NAME, its name or id, or its .toml or .wasm file. Default: ./mz-wasm-sink.toml.
-    sink: Option<String>,
+    pub(super) sink: Option<String>,
     /// The sink's configuration file, as an alternative to the positional argument.
     #[arg(long, short, value_name = "FILE", conflicts_with = "sink")]
-    config: Option<PathBuf>,
+    pub(super) config: Option<PathBuf>,
     #[command(flatten)]
-    place: ProcessArguments,
+    pub(super) place: ProcessArguments,
 }
 
-/// Has the running processes do something with one of their sinks.
+/// The result of an action in one process.
+#[derive(Serialize)]
+pub(super) struct Outcome {
+    /// The sink's full name.
+    pub(super) sink: String,
+    pub(super) message: String,
+    /// The sink's pause after the action.
+    pub(super) pause: Option<Pause>,
+}
+
+impl Outcome {
+    pub(super) fn line(&self) -> String {
+        format!("{}: {}\n", one_line(&self.sink), one_line(&self.message))
+    }
+}
+
+/// Restarts a sink in the processes that have it.
 ///
 /// # Errors
-/// When one cannot be reached, or refuses.
-pub fn run(arguments: &Arguments, action: &'static str) -> Result<(), Failure> {
+/// Returns an error if a process cannot be reached, or refuses.
+pub fn restart(arguments: &Arguments) -> Result<(), Failure> {
+    let outcomes = act(
+        &arguments.place,
+        &sink_name(arguments)?,
+        "restart",
+        &json!({}),
+    )?;
+    output::print(&String::from_iter(outcomes.iter().map(Outcome::line)))
+}
+
+/// Returns the name under which a process has the sink.
+pub(super) fn sink_name(arguments: &Arguments) -> Result<String, Failure> {
     let Arguments {
         sink,
         config,
         place,
     } = arguments;
-    let sink = resolve_name(sink.as_deref(), config.as_deref()).or_else(|failure| {
+    resolve_name(sink.as_deref(), config.as_deref()).or_else(|failure| {
         // A tenant's file has no sink id. `deploy` has named the sink after it.
         let file = config.as_deref().or(sink.as_deref().map(Path::new));
         let stem = if place.address().is_some() {
@@ -52,18 +81,32 @@ pub fn run(arguments: &Arguments, action: &'static str) -> Result<(), Failure> {
         };
         stem.map(|stem| stem.to_string_lossy().into_owned())
             .ok_or(failure)
-    })?;
+    })
+}
+
+/// Sends an action to each process that has the sink, and waits until a pause has taken effect.
+pub(super) fn act(
+    place: &ProcessArguments,
+    sink: &str,
+    action: &'static str,
+    body: &Value,
+) -> Result<Vec<Outcome>, Failure> {
     let local = super::here();
-    let is_local = prefers_local(place, &sink, action)?;
+    let is_local = prefers_local(place, sink, action)?;
     let place = if is_local { &local } else { place };
-    let done = block_on(async {
-        let done = ask(place, &sink, action).await?;
+    block_on(async {
+        let mut outcomes = ask(place, sink, action, body).await?;
         if action == "pause" {
-            await_pause(place, &sink).await?;
+            await_pause(place, sink).await?;
+            // A `--once` run ends when it is paused.
+            let found = place.find(sink).await.unwrap_or_default();
+            let pause = found.into_iter().find_map(|(_, status)| status.pause);
+            for outcome in &mut outcomes {
+                outcome.pause.clone_from(&pause);
+            }
         }
-        Ok(done)
-    })?;
-    output::print(&done)
+        Ok(outcomes)
+    })
 }
 
 /// Whether the user means a sink on this machine, although MZ_WASM_SINK_URL names a server. Without a
@@ -127,8 +170,9 @@ async fn ask(
     place: &ProcessArguments,
     sink: &str,
     action: &'static str,
-) -> Result<String, Failure> {
-    let mut text = String::new();
+    body: &Value,
+) -> Result<Vec<Outcome>, Failure> {
+    let mut outcomes = Vec::new();
     for (process, sink) in place.find(sink).await? {
         Intent::action(action, true).announce(&process.describe(&name(&sink)));
         let path = format!(
@@ -136,11 +180,14 @@ async fn ask(
             part(&sink.tenant),
             part(&sink.sink)
         );
-        let request = process.request(Method::POST, &path).json(&json!({}));
+        let request = process.request(Method::POST, &path).json(body);
         let key = format!("{:016x}{:016x}", random_seed(), random_seed());
         let answer: Value = process.json(request.header("idempotency-key", key)).await?;
-        let message = answer["message"].as_str().unwrap_or("done");
-        text += &format!("{}: {}\n", one_line(&name(&sink)), one_line(message));
+        outcomes.push(Outcome {
+            sink: name(&sink),
+            message: answer["message"].as_str().unwrap_or("done").into(),
+            pause: None,
+        });
     }
-    Ok(text)
+    Ok(outcomes)
 }

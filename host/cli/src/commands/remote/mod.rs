@@ -6,6 +6,7 @@ mod client;
 pub mod deploy;
 pub mod list;
 pub mod logs;
+pub mod pause;
 mod recover;
 
 pub use client::part;

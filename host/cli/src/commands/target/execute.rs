@@ -4,10 +4,12 @@
 //! Each method returns the error of the executor's method of the same name, or a connection error.
 
 use mz_sink_admin::recovery::{
-    DeadLetterSummary, RepairOptions, RepairReport, ReplayReport, VerifyOptions, ViewReport,
+    DeadLetterSummary, ExplainOptions, Explanation, RepairOptions, RepairReport, ReplayReport,
+    ResendOptions, ResendReport, VerifyOptions, ViewReport,
 };
 use mz_sink_core::dead_letter::Selection;
 use mz_sink_runtime::Failure;
+use mz_sink_runtime::resend::ResendProgress;
 use serde_json::{Value, json};
 
 use super::{Target, tell};
@@ -97,6 +99,26 @@ impl Target {
         match self {
             Self::Local(executor) => executor.verify(options).await,
             Self::Remote(sink) => sink.post("/verify", json!(options)).await,
+        }
+    }
+
+    /// Explains why a row is in the sink's target as it is.
+    pub async fn explain(&mut self, options: ExplainOptions) -> Result<Explanation, Failure> {
+        match self {
+            Self::Local(executor) => executor.explain(options, true).await,
+            Self::Remote(sink) => sink.post("/explain", json!(options)).await,
+        }
+    }
+
+    /// Sends rows or events again. Only a local resend uses `progress`.
+    pub async fn resend(
+        &mut self,
+        options: ResendOptions,
+        progress: &ResendProgress,
+    ) -> Result<ResendReport, Failure> {
+        match self {
+            Self::Local(executor) => executor.resend(options, progress).await,
+            Self::Remote(sink) => sink.post("/resend", json!(options)).await,
         }
     }
 

@@ -54,6 +54,8 @@ async fn status_names_each_state_of_a_run_also_while_materialize_is_down() {
         .expect(&format!("status {sink}"), 0, "`mz-wasm-sink resume run/s`")
         .await;
     host.kill_9().unwrap();
+    shell.status(sink, 1, "paused", "operator").await;
+    shell.expect("resume run/s", 0, "resumed").await;
     shell.status(sink, 1, "failed", "killed").await;
     let other_settings = format!("{sink} --set sink.statuses.400=reject");
     shell.status(&other_settings, 1, "failed", "killed").await;

@@ -63,6 +63,8 @@ const SINGLE: &[Case] = &[
 const SERVED: &[Case] = &[
     ("$MZ sinks --socket nowhere", 1, "does not respond"),
     ("$MZ logs acme/nothing", 2, "no sink"),
+    ("$MZ explain acme/s --row nothing=1", 2, "pass --row"),
+    ("$MZ resend acme/s --where nothing=1 --yes", 2, "has no column"),
     ("$MZ pause acme/s", 0, "pausing"),
     ("$MZ restart acme/s", 1, "error[paused]"),
     ("$MZ resume acme/nothing", 2, "no sink"),

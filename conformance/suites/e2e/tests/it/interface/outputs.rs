@@ -87,6 +87,12 @@ pub(super) async fn observe(metrics: &str) -> Record {
     for command in ["verify", "logs", "checkpoint show"] {
         samples.command(&site, command, "acme/s").await;
     }
+    for arguments in ["acme/s --row k=1", "acme/s --row k=3"] {
+        samples.command(&site, "explain", arguments).await;
+    }
+    let resend = "acme/s --where k=2 --dry-run";
+    samples.command(&site, "resend", resend).await;
+    samples.command(&site, "resume", "acme/s").await;
     let letter = samples.command(&site, "dlq list", "acme/s").await;
     let shown = site.run(&format!("dlq show acme/s {}", letter["id"])).await;
     samples.add(
@@ -134,7 +140,7 @@ pub(super) async fn observe(metrics: &str) -> Record {
     site.sql("INSERT INTO t VALUES (4, 'refuse this')").await;
     site.until("a failure", |status| status["stuck"].is_object())
         .await;
-    site.run("pause acme/s").await.assert_clean();
+    samples.command(&site, "pause", "acme/s").await;
     samples.command(&site, "status --failure", "acme/s").await;
     samples.state(&site).await;
 

@@ -34,6 +34,37 @@ async fn a_tenant_handles_dead_letters_verifies_and_resnapshots() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the test components"]
+async fn a_tenant_explains_resends_and_pauses() {
+    let mut fixture = Fixture::start().await;
+    fixture.deploy().await;
+    fixture.delivers(1).await;
+    let explain = "explain s0 --row k=1";
+    let resend = "resend s0 --where k=1 --yes";
+    for words in [explain, resend] {
+        let refused = fixture.run(DEPLOY, words).await;
+        refused.assert(1, &["recovery_token"]);
+    }
+    let explained = fixture.run(RECOVERY, explain).await;
+    explained.assert(0, &["delivered and equal", "k=1"]);
+    fixture.run(RECOVERY, resend).await.prints("sent 1 row");
+    fixture.delivers(2).await;
+
+    let paused = fixture.run(DEPLOY, "pause s0 --reason move --for 1h").await;
+    paused.prints("pausing");
+    fixture.host.terminate().unwrap();
+    fixture.host.end(PATIENCE).await.unwrap();
+    (fixture.host, fixture.url) = Fixture::serve(&fixture.directory).await;
+    let status = fixture.run(STATUS, "status s0").await;
+    status.assert(0, &["paused it until 20", "(reason: move)", "history"]);
+    fixture
+        .run(DEPLOY, "pause s0 --for 1ms")
+        .await
+        .assert(0, &[]);
+    fixture.delivers(3).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
 async fn commands_use_the_running_version_and_the_current_grants() {
     let mut fixture = Fixture::start().await;
     fixture.deploy().await;

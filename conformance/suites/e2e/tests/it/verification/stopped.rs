@@ -10,7 +10,7 @@ async fn a_stopped_sink_catches_up_for_a_repair_unless_it_is_paused() {
     let mut paused = start(world, "run --set source.hold_limit=1s");
     paused.until_logged("claimed the sink").await;
     ended(world, "pause e2e").await.assert_clean();
-    paused.until_logged("paused; run").await;
+    paused.until_logged("an operator paused it").await;
     fixture.tamper().await;
     world
         .sql(&["INSERT INTO t VALUES (4, 'four')"])
@@ -24,6 +24,10 @@ async fn a_stopped_sink_catches_up_for_a_repair_unless_it_is_paused() {
         .await
         .assert(3, &["error[history-lost]"]);
     paused.kill_9().unwrap();
+    ended(world, repair)
+        .await
+        .assert(3, &["error[history-lost]"]);
+    ended(world, "resume e2e").await.assert_clean();
     for (command, advice) in [
         ("verify", " --repair`, which lets"),
         ("verify --repair --yes --dry-run", " --repair`, which lets"),

@@ -304,6 +304,10 @@ impl<'a> Details<'a> {
         if stuck.is_some_and(|stuck| stuck.code == "history-lost") {
             return lost("the sink cannot resume");
         }
+        let held = (self.worker).filter(|report| report.pause.is_some() && report.is_history_held);
+        if let Some(report) = held {
+            return super::paused_history(report);
+        }
         match self.history_left_ms {
             None if self.lacks_view => "unknown while a view is missing".into(),
             None if self.margin_ms.is_some() => "held only while a worker runs".into(),

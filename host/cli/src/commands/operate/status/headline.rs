@@ -8,16 +8,18 @@ mod tests;
 
 use std::time::{Duration, UNIX_EPOCH};
 
-use mz_sink_admin::Status;
 use mz_sink_admin::health::{Evidence, Health};
+use mz_sink_admin::{Pause, Status};
 use mz_sink_compare::verification::Verification;
 use mz_sink_core::types::CLOSED;
+use mz_sink_health::Activity;
 use mz_sink_health::verdict::{CheckpointState, Process, Reason, State, Verdict, verdict};
 use mz_sink_message::redact::HIDDEN;
 use mz_sink_message::{Audience, Message};
 use mz_sink_runtime::Failure;
 use mz_sink_runtime::last_run::{LastRun, RunOutcome};
 use mz_sink_runtime::route::Route;
+use mz_sink_supervisor::pause;
 use serde_json::{Value, json};
 
 use crate::format::span;
@@ -53,6 +55,8 @@ pub(super) struct Sources<'a> {
     worker: Option<&'a Status>,
     pub(super) last_run: Option<LastRun>,
     pub(super) position: Option<Position>,
+    /// The operator's pause, which also applies to a sink without a process.
+    pub(super) pause: Option<Pause>,
     /// Why there is no position.
     pub(super) unreadable: Option<Message>,
     max_lag: Duration,
@@ -62,6 +66,7 @@ pub(super) struct Sources<'a> {
 pub(super) struct Headline {
     verdict: Verdict,
     pub(super) health: Health,
+    pub(super) pause: Option<Pause>,
     since: Option<u64>,
     now: u64,
 }
@@ -72,7 +77,9 @@ impl<'a> Sources<'a> {
         last_run: Option<LastRun>,
         max_lag: Duration,
     ) -> Self {
+        let stored = || pause::read(&last_run.as_ref()?.pause_file());
         Self {
+            pause: worker.map_or_else(stored, |report| report.pause.clone()),
             worker,
             last_run,
             position: None,
@@ -90,6 +97,21 @@ impl<'a> Sources<'a> {
             }
             None => self.without_worker(audience),
         };
+        // A worker on another machine does not see this machine's pause.
+        let has_process = !matches!(
+            evidence.facts.process,
+            Process::Stopped
+                | Process::CaughtUp
+                | Process::Killed
+                | Process::Failed
+                | Process::Unknown
+        );
+        let runs_elsewhere = evidence.facts.process == Process::Unknown
+            && evidence.facts.checkpoint == CheckpointState::Advancing;
+        if self.pause.is_some() && !has_process && !runs_elsewhere {
+            evidence.facts.process = Process::Reports(Activity::Paused);
+            evidence.pause.clone_from(&self.pause);
+        }
         let missing = (self.position.as_ref()).and_then(|position| position.missing.clone());
         if let Some(position) = &self.position {
             self.add_position(position, &mut evidence);
@@ -120,6 +142,9 @@ impl<'a> Sources<'a> {
         let current_at = lag_ms.map(|lag_ms| self.now.saturating_sub(lag_ms));
         let since = match (verdict.state, verdict.reason) {
             (State::Behind | State::Stuck, _) | (_, Reason::NoWorker) => current_at.or(entered),
+            (State::Paused, _) => (self.pause.as_ref())
+                .and_then(|pause| pause.since)
+                .or(entered),
             (_, Reason::Killed) => current_at.max(entered),
             (State::Degraded | State::Unknown, _) => None,
             _ => {
@@ -133,6 +158,7 @@ impl<'a> Sources<'a> {
         Headline {
             verdict,
             health,
+            pause: self.pause.clone(),
             since,
             now: self.now,
         }

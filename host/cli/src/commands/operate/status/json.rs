@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use mz_sink_admin::LastVerification;
 use mz_sink_admin::health::Health;
+use mz_sink_admin::{LastVerification, Pause};
 use serde::Serialize;
 use serde_json::Value;
 
@@ -15,6 +15,7 @@ pub(super) struct StatusJson<'a> {
     pub(super) sink_id: &'a str,
     pub(super) summary: Value,
     pub(super) health: Option<&'a Health>,
+    pub(super) pause: Option<&'a Pause>,
     /// Why the checkpoint could not be read.
     pub(super) error: Option<ReadError>,
     pub(super) frontier: Option<String>,

@@ -1,0 +1,122 @@
+//! A pause outlasts its process, and ends by `resume` or by its time limit.
+
+use e2e::{Host, PATIENCE};
+
+use super::Site;
+
+async fn outlasts_a_kill_and_a_takeover(site: Site) {
+    let mut worker = site.start("run");
+    site.committed(&mut worker).await;
+    let paused = site.json("pause --reason \"new disk\" --for 2h").await;
+    let pause = &paused["pause"];
+    assert_eq!(pause["reason"], "new disk");
+    let length = pause["until"].as_u64().unwrap() - pause["since"].as_u64().unwrap();
+    assert_eq!(length, 7_200_000);
+    let status = site.run("status").await;
+    status.assert(0, &["paused it until 20", "(reason: new disk)", "history"]);
+    let before = site.json("status").await;
+    assert_eq!(&before["pause"], pause);
+
+    let mut successor = site.start("run");
+    successor.until_logged("(reason: new disk)").await;
+    worker.kill_9().unwrap();
+    successor.kill_9().unwrap();
+    assert_eq!(site.json("status").await["health"]["state"], "paused");
+    site.run("run --once")
+        .await
+        .assert(1, &["paused", "new disk"]);
+
+    let mut worker = site.start("run");
+    worker.until_logged("(reason: new disk)").await;
+    assert_eq!(site.json("status").await["epoch"], before["epoch"]);
+    site.run("resume").await.assert(0, &["resuming"]);
+    site.committed(&mut worker).await;
+    assert!(site.json("status").await["pause"].is_null());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
+async fn the_pause_of_a_keyed_sink_outlasts_a_kill_and_a_takeover() {
+    outlasts_a_kill_and_a_takeover(Site::keyed().await).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
+async fn the_pauses_of_an_event_sink_and_a_custom_sink_do_too() {
+    outlasts_a_kill_and_a_takeover(Site::events("").await).await;
+    outlasts_a_kill_and_a_takeover(Site::custom().await).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_sink_is_paused_between_its_runs_and_resumes_when_its_time_is_over() {
+    let site = Site::events("").await;
+    // A sink that has never run here probably runs on another machine.
+    site.run("pause").await.assert(2, &["unknown-sink"]);
+    site.catch_up().await;
+    site.take_events();
+    site.sql("UPDATE $ SET v = 'new' WHERE k = 1").await;
+    site.run("pause").await.assert(0, &["not running here"]);
+    site.run("run --once").await.assert(1, &["paused"]);
+    assert_eq!(site.take_events(), []);
+    site.run("resume").await.assert(0, &["resumed"]);
+    assert_eq!(site.json("status").await["health"]["state"], "stopped");
+
+    site.run("pause").await.assert(0, &[]);
+    let mut worker = site.start("run");
+    worker.until_logged("an operator paused it").await;
+    site.run("pause --for 200ms").await.assert(0, &[]);
+    site.committed(&mut worker).await;
+    assert_eq!(site.take_changes(), ["1=new"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
+async fn all_three_commands_take_the_flags_of_run() {
+    let site = Site::events("").await;
+    let flags = format!(
+        "webhook --from {} --key k --to {}/hook",
+        site.table.name,
+        site.receiver.url()
+    );
+    let run = async |line: &str| {
+        let line = format!("{line} {flags}");
+        let words = Vec::from_iter(line.split(' ').map(AsRef::as_ref));
+        let folder = site.world.file("");
+        let variables = [("MATERIALIZE_URL", site.world.url())];
+        let host = Host::start_from(&folder, &words, &folder, &variables);
+        host.unwrap().end(PATIENCE).await.unwrap()
+    };
+    run("run --once").await.assert(0, &[]);
+    run("pause --reason move").await.assert(0, &["paused"]);
+    run("run --once").await.assert(1, &["(reason: move)"]);
+    run("explain --row k=1")
+        .await
+        .assert(0, &["has committed the row"]);
+    run("resend --where k=1 --yes")
+        .await
+        .assert(0, &["sent 1 row"]);
+    run("resume").await.assert(0, &["resumed"]);
+    run("run --once").await.assert(0, &[]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_pause_that_cannot_be_stored_still_pauses_and_says_so() {
+    let site = Site::keyed().await;
+    let file = site.world.config_file(&site.config).unwrap();
+    let folder = site.world.file("");
+    // No folder can be created below a file.
+    let variables = [("STATE_DIRECTORY", file.to_str().unwrap())];
+    let start = |command: &str| {
+        let words = [command.as_ref(), "--config".as_ref(), file.as_os_str()];
+        Host::start_from(&folder, &words, &folder, &variables).unwrap()
+    };
+    let mut worker = start("run");
+    site.world
+        .caught_up(&site.table, &mut worker)
+        .await
+        .unwrap();
+    let paused = start("pause").end(PATIENCE).await.unwrap();
+    paused.assert(0, &["a restart ends this pause"]);
+    let resumed = start("resume").end(PATIENCE).await.unwrap();
+    resumed.assert(0, &["resuming"]);
+}

@@ -1,0 +1,98 @@
+//! `resend --since` repeats an event sink's events, and leaves no key with an old row.
+
+use super::{Event, Site};
+
+/// Changes the rows of both customers between two times, and two keys again afterwards. Returns the
+/// options for that period, and the events that the sink has sent for it.
+async fn change_rows(site: &Site) -> (String, Vec<Event>) {
+    site.catch_up().await;
+    site.sql("UPDATE $ SET v = 'early' WHERE k = 1").await;
+    site.catch_up().await;
+    site.take_events();
+    let since = site.json("status").await["frontier"].clone();
+    // The other customer's rows take positions within the same timestamps.
+    site.sql("INSERT INTO $ VALUES (0, 8, 'other'), (6, 7, 'f')")
+        .await;
+    site.sql("UPDATE $ SET v = 'old' WHERE k <= 1").await;
+    site.sql("DELETE FROM $ WHERE k IN (2, 4)").await;
+    site.sql("UPDATE $ SET customer = 8 WHERE k = 3").await;
+    site.catch_up().await;
+    let events = site.take_events();
+    let until = site.json("status").await["frontier"].clone();
+    site.sql("UPDATE $ SET v = 'new' WHERE k = 1").await;
+    site.sql("DELETE FROM $ WHERE k = 6").await;
+    site.catch_up().await;
+    site.take_events();
+    let [since, until] = [&since, &until].map(|time| time.as_str().unwrap());
+    (format!("--since {since} --until {until}"), events)
+}
+
+async fn repeats_the_original_events(settings: &str) {
+    let site = Site::events(settings).await;
+    let (period, original) = change_rows(&site).await;
+    let counted = site.json(&format!("resend {period} --dry-run")).await;
+    assert_eq!(counted["selected"], original.len());
+    assert_eq!(site.take_events(), []);
+
+    let line = format!("resend {period} --where \"customer = 7\" --yes");
+    let report = site.json(&line).await;
+    assert_eq!([&report["sent"], &report["followed"]], [4, 2], "{report}");
+    let resent = site.take_events();
+    let changes = |is_original: bool| {
+        let events = resent
+            .iter()
+            .filter(|event| original.contains(event) == is_original);
+        Vec::from_iter(events.map(|event| event.change.as_str()))
+    };
+    // A row that stops matching is an update, and not a delete.
+    assert_eq!(changes(true), ["6=f", "1=old", "-2", "3=c"]);
+    assert_eq!(changes(false), ["-6", "1=new"]);
+    let place = |change| resent.iter().position(|event| event.change == change);
+    assert!(place("6=f") < place("-6") && place("1=old") < place("1=new"));
+
+    site.catch_up().await;
+    assert_eq!(site.take_events(), []);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_period_has_its_original_events_in_order_and_current_rows_follow() {
+    repeats_the_original_events("").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
+async fn the_events_have_their_original_previous_rows() {
+    repeats_the_original_events("sink.event_format = 'before-after'").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
+async fn a_killed_resend_can_be_repeated_while_its_keys_change() {
+    let site = Site::events("").await;
+    let (period, _) = change_rows(&site).await;
+    let mut worker = site.start("run");
+    site.committed(&mut worker).await;
+    let line = format!("resend {period} --where \"k = 1\" --yes");
+    site.refuse("\"new\"", 503);
+    let mut resend = site.start(&line);
+    let has_old_event = async |_: &_| !site.receiver.received().is_empty();
+    resend.until("the old event", has_old_event).await;
+    site.sql("UPDATE $ SET v = 'newest' WHERE k = 1").await;
+    resend.kill_9().unwrap();
+
+    site.receiver.refuse(|_| None);
+    site.run(&line).await.assert(0, &["sent 1 event"]);
+    site.committed(&mut worker).await;
+    assert_eq!(site.take_changes(), ["1=old", "1=old", "1=new", "1=newest"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_period_without_history_is_refused_with_the_earliest_time() {
+    let site = Site::events("").await;
+    site.lose_history().await;
+    site.catch_up().await;
+    site.take_events();
+    let ended = site.run("resend --since 2days --yes").await;
+    ended.assert(1, &["period-lost", "its history now begins at about 20"]);
+    assert_eq!(site.take_events(), []);
+}

@@ -1,0 +1,163 @@
+//! `mz-wasm-sink pause` and `resume`. Without a running process, they change the sink's pause file
+//! themselves, so that they also work between the runs of `--once`.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use mz_sink_admin::PauseOptions;
+use mz_sink_runtime::state::pause_file;
+use mz_sink_runtime::{ComponentPlace, Failure};
+use mz_sink_supervisor::{locate, pause};
+use serde_json::json;
+
+use super::act::{self, Outcome};
+use crate::commands::endpoints::Endpoints;
+use crate::commands::overrides::OverrideArguments;
+use crate::output;
+
+/// Arguments of `resume`.
+#[derive(clap::Args)]
+#[group(id = "resume")]
+pub struct Arguments {
+    #[command(flatten)]
+    named: act::Arguments,
+    /// Look up a stopped sink in this `serve` configuration directory.
+    #[arg(long, value_name = "DIRECTORY", conflicts_with = "config")]
+    config_dir: Option<PathBuf>,
+    #[command(flatten)]
+    endpoints: Endpoints,
+    #[command(flatten)]
+    overrides: OverrideArguments,
+    /// Print one JSON object for each process that has the sink.
+    #[arg(long)]
+    json: bool,
+}
+
+/// Arguments of `pause`.
+#[derive(clap::Args)]
+pub struct PauseArguments {
+    #[command(flatten)]
+    sink: Arguments,
+    /// Why the sink is paused, for `status` and the log.
+    #[arg(long, value_name = "TEXT")]
+    reason: Option<String>,
+    /// Resume after this time, such as 2h. Default: the pause lasts until `resume`.
+    #[arg(long = "for", value_name = "DURATION", value_parser = mz_sink_config::parse_duration)]
+    duration: Option<Duration>,
+}
+
+/// Pauses a sink.
+///
+/// # Errors
+/// Returns an error if the sink is unknown, or the pause cannot be stored.
+pub fn pause(arguments: &PauseArguments) -> Result<(), Failure> {
+    let millis = |time: Duration| time.as_millis().try_into().unwrap_or(u64::MAX);
+    let options = PauseOptions {
+        reason: arguments.reason.clone(),
+        for_ms: arguments.duration.map(millis),
+    };
+    let outcomes = change(&arguments.sink, Some(&options))?;
+    let pause = outcomes.iter().find_map(|outcome| outcome.pause.as_ref());
+    if pause.is_some_and(|pause| pause.is_volatile) {
+        output::tell("warning: the state folder cannot be written, so a restart ends this pause");
+    }
+    if pause.is_none() && options.for_ms.is_some() && arguments.sink.named.place.is_given() {
+        output::tell("warning: the server reports no time limit; an older release ignores --for");
+    }
+    print(&outcomes, &arguments.sink)
+}
+
+/// Ends a sink's pause.
+///
+/// # Errors
+/// Returns an error if the sink is unknown, or the pause cannot be removed.
+pub fn resume(arguments: &Arguments) -> Result<(), Failure> {
+    print(&change(arguments, None)?, arguments)
+}
+
+fn print(outcomes: &[Outcome], arguments: &Arguments) -> Result<(), Failure> {
+    for outcome in outcomes {
+        if arguments.json {
+            output::print(&output::json(&format!("{}\n", json!(outcome))))?;
+        } else {
+            output::print(&outcome.line())?;
+        }
+    }
+    Ok(())
+}
+
+fn change(arguments: &Arguments, options: Option<&PauseOptions>) -> Result<Vec<Outcome>, Failure> {
+    let action = if options.is_some() { "pause" } else { "resume" };
+    let body = options.map_or(json!({}), |options| json!(options));
+    let place = &arguments.named.place;
+    let derived = arguments.derive()?;
+    let name = match &derived {
+        Some((name, _)) => name.clone(),
+        None => act::sink_name(&arguments.named)?,
+    };
+    let unknown = match act::act(place, &name, action, &body) {
+        Err(failure) if failure.code() == "unknown-sink" && !place.is_explicit() => failure,
+        outcomes => return outcomes,
+    };
+    let Some((sink, file)) = derived.or_else(|| arguments.find_stopped(&name)) else {
+        return Err(unknown);
+    };
+    let current = pause::read(&file);
+    // Otherwise the sink probably runs on another machine, which this file would not reach.
+    let has_run_here = file.parent().is_some_and(Path::is_dir);
+    if !has_run_here || (place.is_given() && current.is_none()) {
+        return Err(unknown);
+    }
+    let message = match (options.is_some(), current.is_some()) {
+        (true, false) => "paused; it is not running here, and will not deliver when it starts",
+        (true, true) => "already paused",
+        (false, true) => "resumed; it is not running here, and will deliver when it starts",
+        (false, false) => "not paused",
+    };
+    let pause = options.map(|options| options.start(current));
+    pause::write(&file, pause.as_ref()).map_err(|message| Failure::failed("state", message))?;
+    Ok(vec![Outcome {
+        sink,
+        message: message.into(),
+        pause,
+    }])
+}
+
+impl Arguments {
+    /// Returns the name and the pause file of the sink that flags describe, if any are given.
+    fn derive(&self) -> Result<Option<(String, PathBuf)>, Failure> {
+        if !self.endpoints.is_given() && self.overrides.is_empty() {
+            return Ok(None);
+        }
+        let component = self.named.sink.clone();
+        let component = component
+            .map(|name| ComponentPlace::read(name.into()))
+            .transpose();
+        let component = component.map_err(|error| Failure::usage("arguments", error))?;
+        let component = component.as_ref();
+        let (sink, _) = match self.endpoints.derive(component, &self.overrides)? {
+            Some(derived) => derived,
+            None => (self.overrides).load(component, self.named.config.as_deref())?,
+        };
+        let name = format!("run/{}", sink.config.sink_id);
+        Ok(Some((name, pause_file::path(&sink.config))))
+    }
+
+    /// Returns the full name and the pause file of a sink that no process on this machine has.
+    fn find_stopped(&self, name: &str) -> Option<(String, PathBuf)> {
+        if let Some(directory) = &self.config_dir {
+            let sink = locate::by_name(name, Some(directory)).ok()?;
+            return Some((name.into(), pause_file::path(&sink.config)));
+        }
+        let sink_id = name.strip_prefix("run/").unwrap_or(name);
+        let file = if self.named.sink.as_deref() == Some(name) {
+            pause_file::path_of_id(sink_id)?
+        } else {
+            let named = self.named.sink.as_deref();
+            let named = named.map(|name| ComponentPlace::File(name.into()));
+            let sink = locate::in_files(named.as_ref(), self.named.config.as_deref()).ok()?;
+            pause_file::path(&sink.config)
+        };
+        Some((format!("run/{sink_id}"), file))
+    }
+}
