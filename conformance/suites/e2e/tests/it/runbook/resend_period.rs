@@ -1,5 +1,7 @@
 //! `resend --since` repeats an event sink's events, and leaves no key with an old row.
 
+use serde_json::Value;
+
 use super::{Event, Site};
 
 /// Changes the rows of both customers between two times, and two keys again afterwards. Returns the
@@ -95,4 +97,39 @@ async fn a_period_without_history_is_refused_with_the_earliest_time() {
     let ended = site.run("resend --since 2days --yes").await;
     ended.assert(1, &["period-lost", "its history now begins at about 20"]);
     assert_eq!(site.take_events(), []);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
+async fn a_custom_sink_that_counts_rows_gets_the_matching_changes_as_they_were() {
+    let mut site = Site::events("").await;
+    let component = e2e::guest("events").unwrap();
+    let webhook_only = "sink.statuses = { 422 = 'reject' }\nsink.in_flight = 1";
+    site.config = e2e::edited(&site.config, webhook_only, "");
+    site.config = e2e::edited(&site.config, "builtin:webhook", component.to_str().unwrap());
+    // Each change has its timestamp and ordinal. Its position in a batch is not part of it.
+    let take_changes = || {
+        let requests = site.receiver.take_received().into_iter();
+        let changes = requests
+            .flat_map(|request| serde_json::from_slice::<Vec<Value>>(&request.body).unwrap());
+        let parts = |change: Value| ["row", "op", "ts", "ord"].map(|name| change[name].clone());
+        Vec::from_iter(changes.map(parts))
+    };
+    site.catch_up().await;
+    take_changes();
+    let since = site.json("status").await["frontier"].clone();
+    site.sql("UPDATE $ SET v = 'new'").await;
+    site.catch_up().await;
+    let mut original = take_changes();
+    original.retain(|[row, ..]| row["customer"] == 8);
+    assert_eq!(original.len(), 4);
+
+    let line = "resend --where \"customer = 8\" --yes";
+    site.run(line).await.assert(2, &["counts rows"]);
+    let line = format!("{line} --since {}", since.as_str().unwrap());
+    site.run(&line).await.assert(0, &["sent 4 events"]);
+    assert_eq!(take_changes(), original);
+    let explanation = site.json("explain --row customer=8").await;
+    assert_eq!(explanation["verdict"], "committed");
+    assert_eq!(explanation["view_rows"].as_array().unwrap().len(), 2);
 }
