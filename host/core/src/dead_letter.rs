@@ -29,6 +29,10 @@ pub const IN_RESYNC: &str = " (in a resync)";
 /// The dead-letter category for a key that several rows share.
 pub const KEY_VIOLATION: &str = "key-violation";
 
+/// The category of an event that `resend` has not finished. No later change supersedes it, because it may
+/// have arrived after that change.
+pub const RESEND: &str = "resend";
+
 /// The message of a key violation that holds a row which was withheld from an event sink.
 pub const WITHHELD: &str =
     "another row has this key, so this row was not sent: source.key must be unique";

@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use mz_sink_core::chunk::{Chunk, Value};
 use mz_sink_core::dead_letter::index::digest;
-use mz_sink_core::dead_letter::{FORMAT, Refused};
+use mz_sink_core::dead_letter::{FORMAT, RESEND, Refused};
 use mz_sink_core::decode::{Decoded, Decoder, Fields};
 use mz_sink_core::ordinals::BucketOrdinals;
 use mz_sink_core::pairing::{Pairs, extended};
@@ -229,8 +229,8 @@ impl PeriodEvents {
             row,
             is_snapshot: false,
             is_event: false,
-            category: "resend",
-            message: "",
+            category: RESEND,
+            message: "a resend has not finished this event, so the receiver may have an old row",
             server_message: None,
         };
         let line = event.line(&self.sink_id);

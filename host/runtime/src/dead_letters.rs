@@ -3,6 +3,7 @@
 mod attempts;
 mod count;
 mod delivered;
+mod in_flight;
 mod locate;
 pub(crate) mod once;
 pub(crate) mod ownership;
@@ -36,6 +37,7 @@ pub use crate::state::keep_by_default;
 pub use count::{Counter, Summary, summarize};
 pub use delivered::Delivered;
 pub(crate) use delivered::record_complete_view;
+pub(crate) use in_flight::InFlight;
 use locate::DOUBT;
 pub use locate::{admit_removal, locate, other_partitions};
 pub use replay::replay_into;

@@ -89,13 +89,14 @@ pub fn files(config: &Config) -> Vec<PathBuf> {
 pub fn remove(config: &Config) -> Result<(), Failure> {
     use failure_file::{
         ATTEMPTS_EXTENSION, DELIVERED_EXTENSION, EXTENSION, HOLDER_EXTENSION, RENEWAL_EXTENSION,
-        RUN_EXTENSION,
+        RESEND_EXTENSION, RUN_EXTENSION,
     };
     [
         EXTENSION,
         RUN_EXTENSION,
         DELIVERED_EXTENSION,
         ATTEMPTS_EXTENSION,
+        RESEND_EXTENSION,
         HOLDER_EXTENSION,
         RENEWAL_EXTENSION,
     ]

@@ -17,7 +17,8 @@ use mz_sink_replay::read::ReplayOptions;
 use mz_sink_replay::{Entries, PackedKeys, ReplayError, Replayed, Stays};
 
 use crate::dead_letters::{
-    self, MEMORY_PER_BYTE, MEMORY_PER_KEY, MIN_PART_BYTES, Selected, replay_failure,
+    self, InFlight, MEMORY_PER_BYTE, MEMORY_PER_KEY, MIN_PART_BYTES, Selected, WorkerDeadLetters,
+    replay_failure,
 };
 use crate::worker::spill_files;
 use crate::{Deployment, Failure, verify};
@@ -51,6 +52,8 @@ pub struct Resent {
     pub followed: u64,
     /// The number of rows or events that could not be sent, by reason.
     pub left: BTreeMap<String, usize>,
+    /// Whether any event has become a dead letter.
+    has_dead_letters: bool,
 }
 
 /// Sends what `request` selects, or with `is_dry_run` only counts it.
@@ -88,7 +91,7 @@ pub async fn resend(
     let part_bytes = (deployment.config.buffer.memory as usize).max(MIN_PART_BYTES);
     for part in selected.parts(part_bytes, cost) {
         if progress.is_interrupted.load(Relaxed) {
-            return Err(resent.ended_by(interrupted(), false));
+            return Err(resent.ended_by(interrupted()));
         }
         let mut entries = Entries::default();
         for entry in selected.read(&part) {
@@ -100,9 +103,32 @@ pub async fn resend(
         }
         let written = Box::pin(resent.write(deployment, entries, options)).await;
         progress.sent.store(resent.sent, Relaxed);
-        written.map_err(|failure| resent.ended_by(failure, !options.resends_rows))?;
+        written.map_err(|failure| resent.ended_by(failure))?;
     }
     Ok(resent)
+}
+
+/// Makes dead letters of the events that are not completely `written`, and returns their number.
+fn settle(
+    deployment: &Deployment,
+    in_flight: InFlight,
+    written: &[Replayed],
+) -> Result<usize, Failure> {
+    // Even a write that delivers nothing has an entry.
+    if written.is_empty() {
+        return in_flight.cancel().map(|()| 0).map_err(not_recorded);
+    }
+    let outcomes = written.iter().flat_map(Replayed::outcomes);
+    let delivered = outcomes.filter_map(|(event, stays)| stays.is_none().then_some(event.id));
+    let store = WorkerDeadLetters::new(&deployment.config, deployment.state()?.clone())?;
+    (in_flight.finish(&delivered.collect(), &store)).map_err(not_recorded)
+}
+
+fn not_recorded(error: io::Error) -> Failure {
+    Failure::failed(
+        "dead-letter",
+        format!("the events of the resend cannot be recorded: {error}"),
+    )
 }
 
 fn interrupted() -> Failure {
@@ -210,13 +236,20 @@ impl Resent {
     ) -> Result<(), Failure> {
         if deployment.session().guarantee == Guarantee::AtLeastOnce {
             let mut delivered = Vec::new();
+            let in_flight = (!options.resends_rows)
+                .then(|| InFlight::begin(&deployment.config, &entries.letters));
+            let in_flight = in_flight.transpose().map_err(not_recorded)?;
             let hooks = RepairHooks {
                 delivered: Some(&mut delivered),
                 spill: Some(Arc::new(spill_files(&deployment.config)?)),
                 ..RepairHooks::default()
             };
             let outcome = dead_letters::rewrite(deployment, entries, options, hooks).await;
-            self.add(outcome.as_ref().unwrap_or(&delivered), options, false);
+            let written = outcome.as_ref().unwrap_or(&delivered);
+            self.add(written, options, false);
+            if let Some(in_flight) = in_flight {
+                self.has_dead_letters |= settle(deployment, in_flight, written)? > 0;
+            }
             return outcome.map(drop);
         }
         let mut keys = entries.keys;
@@ -270,15 +303,17 @@ impl Resent {
     }
 
     /// Adds the progress so far to the `failure` that ends the resend.
-    fn ended_by(&self, failure: Failure, is_within_events: bool) -> Failure {
+    fn ended_by(&self, failure: Failure) -> Failure {
         let sent = self.sent;
         let selected = plural::counted(self.selected, "row or event", "rows or events");
-        let warning = if is_within_events && (sent > 0 || !self.left.is_empty()) {
-            ", and the receiver may have old rows until a resend of these keys completes"
-        } else {
-            ""
-        };
-        let progress = format!("sent {sent} of {selected}{warning}: ");
-        failure.map_message(|message| message.after(&progress))
+        let progress = format!("sent {sent} of {selected}: ");
+        let failure = failure.map_message(|message| message.after(&progress));
+        if !self.has_dead_letters {
+            return failure;
+        }
+        failure.advise_with(
+            "the unfinished events are dead letters now, and the receiver may have old rows until you run {}",
+            [command_with("dlq replay", ["--all"])],
+        )
     }
 }

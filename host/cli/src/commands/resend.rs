@@ -117,8 +117,10 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
         return Ok(());
     }
     Err(
-        Failure::failed("not-resent", "some rows could not be sent again")
-            .advise("fix the cause, and repeat the command"),
+        Failure::failed("not-resent", "some rows could not be sent again").advise_with(
+            "fix the cause, and repeat the command. If {} shows any of them, replay those",
+            [mz_sink_message::command("dlq list")],
+        ),
     )
 }
 

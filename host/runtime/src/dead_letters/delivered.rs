@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use mz_sink_config::Config;
-use mz_sink_core::dead_letter::Entry;
+use mz_sink_core::dead_letter::{Entry, RESEND};
 use mz_sink_core::delivery::POSSIBLE_LEFTOVER;
 use mz_sink_core::types::{Frontier, Timestamp};
 
@@ -30,7 +30,7 @@ fn read(config: &Config) -> Deliveries {
 
 fn is_delivered(deliveries: &Deliveries, entry: &Entry) -> bool {
     let of_view = deliveries.get(&format!("{VIEW_PREFIX}{}", entry.view));
-    entry.category != POSSIBLE_LEFTOVER
+    ![POSSIBLE_LEFTOVER, RESEND].contains(&entry.category.as_str())
         && !entry.is_withheld()
         && !entry.is_own_key()
         && !entry.version

@@ -13,8 +13,8 @@ use mz_sink_core::types::Guarantee;
 use mz_sink_driver::{Amendment, DeadLetters, FileDeadLetters, LogDeadLetters};
 
 use super::delivered::open::OpenKeys;
-use super::no_store;
 use super::store::table;
+use super::{InFlight, no_store};
 use crate::failure::Failure;
 use crate::state::State;
 
@@ -82,6 +82,13 @@ impl WorkerDeadLetters {
         self.needs_flush = mode == DeliveryMode::Transactional
             && config.grants.http.is_empty()
             && config.capability_names().next().is_none();
+    }
+
+    /// Stores the events that a killed resend has left. The worker must have claimed the sink.
+    pub(crate) fn adopt_resent_events(&self) {
+        if let Err(error) = InFlight::adopt(&self.state.config(), self) {
+            tracing::warn!(%error, "the events of an interrupted resend cannot become dead letters yet");
+        }
     }
 
     /// Opens the dead-letter store, or returns the one that is already open. The worker must have

@@ -25,6 +25,9 @@ pub(crate) const DELIVERED_EXTENSION: &str = "delivered";
 /// The extension of the file that says which dead letters an unfinished replay has tried.
 pub(crate) const ATTEMPTS_EXTENSION: &str = "attempts";
 
+/// The extension of the file with the events that a resend is writing.
+pub(crate) const RESEND_EXTENSION: &str = "resend";
+
 /// The extension of the file in which a long write renews its claim.
 pub(crate) const RENEWAL_EXTENSION: &str = "renewal";
 
@@ -42,6 +45,22 @@ pub(crate) fn path(config: &Config) -> PathBuf {
     let target = address::of_target(config);
     let server = address::of_server(config);
     home.folder.join(format!("{target}-{server}.{EXTENSION}"))
+}
+
+/// Returns the path of the file with the events that a resend is writing. A worker must find it even if it
+/// reaches Materialize at another address.
+pub(crate) fn of_resend(config: &Config) -> PathBuf {
+    let home = Home::without_records(config);
+    if home.is_served {
+        return home.folder.join(SERVED).with_extension(RESEND_EXTENSION);
+    }
+    let target = address::of_target(config);
+    home.folder
+        .join(format!("{target}-events.{RESEND_EXTENSION}"))
+}
+
+pub(crate) fn create_folder_of(path: &Path) -> io::Result<()> {
+    record::create_folder(path.parent().unwrap_or(path))
 }
 
 /// Returns the files with `extension` of every copy of the sink, whatever addresses it has used.
@@ -66,7 +85,8 @@ pub(crate) fn removable(config: &Config, extension: &str) -> Vec<PathBuf> {
             .any(|prefix| name.starts_with(prefix.as_str()))
     };
     let mut files = record::files_with(&home.folder, extension);
-    files.retain(|file| *file == own || !is_of_copy(file));
+    let resend = of_resend(config);
+    files.retain(|file| *file == own || *file == resend || !is_of_copy(file));
     files
 }
 
@@ -98,6 +118,6 @@ pub(crate) fn write_with(
     path: &Path,
     fill: impl FnOnce(&mut File) -> io::Result<()>,
 ) -> io::Result<File> {
-    record::create_folder(path.parent().unwrap_or(path))?;
+    create_folder_of(path)?;
     mz_sink_files::replace_with(path, fill, Mode::Private, Durability::Unsynced)
 }

@@ -179,6 +179,7 @@ impl Run<'_> {
                 // Open the dead-letter store early. An error is ignored here, because storing
                 // the first dead letter opens it again and reports the error.
                 drop(dead_letters.open());
+                dead_letters.adopt_resent_events();
             }
             log(notice);
             log_recovery(notice);

@@ -89,6 +89,34 @@ async fn a_killed_resend_can_be_repeated_while_its_keys_change() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
+async fn an_old_event_is_an_open_dead_letter_until_the_current_row_has_followed_it() {
+    for status in [503, 422] {
+        let site = Site::events("").await;
+        let (period, _) = change_rows(&site).await;
+        let line = format!("resend {period} --where \"k = 1\" --yes");
+        site.refuse("\"new\"", status);
+        if status == 503 {
+            let mut resend = site.start(&line);
+            let has_old_event = async |_: &_| !site.receiver.received().is_empty();
+            resend.until("the old event", has_old_event).await;
+            resend.kill_9().unwrap();
+        } else {
+            site.run(&line).await.assert(1, &["dlq"]);
+        }
+        assert_eq!(site.take_changes(), ["1=old"]);
+
+        site.receiver.refuse(|_| None);
+        site.run("run --once")
+            .await
+            .assert(4, &["1 row is a dead letter"]);
+        site.run("dlq replay --all --yes").await.assert(0, &[]);
+        assert_eq!(site.take_changes(), ["1=old", "1=new"]);
+        site.catch_up().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_period_without_history_is_refused_with_the_earliest_time() {
     let site = Site::events("").await;
     site.lose_history().await;
