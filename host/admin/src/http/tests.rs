@@ -154,6 +154,7 @@ async fn the_description_is_that_of_the_server() {
             let filled = path.replace("{tenant}", "acme").replace("{sink}", "a");
             let body = match path.contains("dead-letters") {
                 true => json!({"ids": []}),
+                false if path.ends_with("/explain") => json!({"row": {"k": "1"}}),
                 false => json!({}),
             };
             let (status, answer) = world.ask(method, &filled, OPS, body).await;
