@@ -84,13 +84,16 @@ impl Pause {
 }
 
 impl PauseOptions {
-    /// Returns the pause that begins now, or that continues the `current` one. Only the beginning and
-    /// the reason carry over, so a pause without a time limit never ends by an earlier one's limit.
+    /// Returns the pause that begins now, or that continues the `current` one. That never ends earlier
+    /// than it would have.
     pub fn start(&self, current: Option<Pause>) -> Pause {
         let now = now_ms();
-        let until = self
+        let mut until = self
             .for_ms
             .map(|ms| now.saturating_add(ms).min(MAX_TIME_MS));
+        if let Some(current) = &current {
+            until = until.zip(current.until).map(|(new, old)| new.max(old));
+        }
         let current = current.unwrap_or_default();
         let reason = self.reason.as_ref().or(current.reason.as_ref());
         Pause {
@@ -105,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_second_pause_keeps_the_beginning_and_the_reason_but_not_the_time_limit() {
+    fn a_second_pause_keeps_the_beginning_and_the_reason_and_never_ends_earlier() {
         let options = PauseOptions {
             reason: Some(" new\ndisk ".into()),
             for_ms: Some(u64::MAX),
@@ -115,6 +118,12 @@ mod tests {
         assert_eq!(timestamp(first.until.unwrap()), "9999-12-31T23:59:59.999Z");
         assert!(!first.has_ended() && Pause::new(None, Some(1)).has_ended());
         let second = PauseOptions::default().start(Some(first.clone()));
+        let short = PauseOptions {
+            reason: None,
+            for_ms: Some(1),
+        };
+        assert_eq!(short.start(Some(first.clone())), first);
+        assert_eq!(short.start(Some(second.clone())), second);
         let until = None;
         assert_eq!(second, Pause { until, ..first });
     }

@@ -88,6 +88,15 @@ impl Relation {
         }
     }
 
+    /// Creates the relation of the values of `key` that several rows of `object` have.
+    pub fn of_duplicates(object: &Object, key: &[String]) -> Self {
+        let sql = statements::duplicated_keys(&object.relation(key), key);
+        Self {
+            name: object.sql_name(),
+            ..Self::live(sql, Vec::new(), true)
+        }
+    }
+
     pub(crate) fn live(sql: String, key: Vec<String>, with_snapshot: bool) -> Self {
         Self {
             name: sql.clone(),

@@ -7,8 +7,8 @@ mod duplicates;
 
 use std::time::Duration;
 
+pub(crate) use duplicates::{duplicated_keys, rows_by_bucket, subscribe_duplicated_texts};
 pub use duplicates::{has_key, rows_by_key, subscribe_duplicates};
-pub(crate) use duplicates::{rows_by_bucket, subscribe_duplicated_texts};
 
 use crate::hold::HoldTarget;
 use crate::ordinals::{BUCKET_COLUMN, BUCKETS};

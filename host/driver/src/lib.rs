@@ -69,7 +69,7 @@ pub use progress::{Distribution, LastError, Progress, Snapshot, SnapshotProgress
 pub use progress::{SinkEvent, Staleness, StoppedSource, clock_skew};
 pub use replay::{PauseWorker, RepairHooks, rewrite};
 pub use replay::{ReplayFailure, replay};
-pub use resend::{ResendRequest, VisitLine, select_for_resend};
+pub use resend::{ResendRequest, ResendSelection, VisitLine, select_for_resend};
 pub use retire::{Belongings, belongings, retire};
 pub use run::Services;
 pub use run::{Options, run};

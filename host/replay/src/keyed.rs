@@ -23,8 +23,11 @@ use aliases::Aliases;
 pub(crate) use first_rows::FirstRows;
 use selected::SelectedKeys;
 
-/// The ordinal of the first row that follows an outdated event. No timestamp has so many changes.
-const FOLLOW_UP_ORDINAL: u32 = 1 << 30;
+/// Returns the ordinal of the first row that a command with this `epoch` sends as a new event. No timestamp
+/// has so many changes, and each of a thousand commands at one frontier gets other idempotency keys.
+fn first_new_ordinal(epoch: u64) -> u32 {
+    (1 << 30) + (((epoch % 1024) as u32) << 20)
+}
 
 /// The size from which the rows of packed keys leave the memory.
 const SEGMENT_BYTES: usize = 1 << 20;
@@ -46,6 +49,8 @@ pub struct ViewReplay {
     pub(crate) omits_deletes: bool,
     /// Whether the target replaces a row even by one with the same timestamp, as a transactional one does.
     pub(crate) ignores_timestamps: bool,
+    /// The ordinal of the first row.
+    first_ordinal: u32,
     started: bool,
     /// The timestamp of the last progress row. All changes below it have been read.
     pub(crate) progress: Frontier,
@@ -110,6 +115,7 @@ impl ViewReplay {
             keeps_deleted_rows: false,
             omits_deletes: false,
             ignores_timestamps: false,
+            first_ordinal: 0,
             started: false,
             progress: 0,
             has_changes: false,
@@ -123,6 +129,14 @@ impl ViewReplay {
             stays: BTreeMap::new(),
             followed: BTreeSet::new(),
         })
+    }
+
+    /// Keeps a receiver from mistaking the rows for events that it has, if they are resent or follow
+    /// outdated events.
+    pub(crate) fn number_as_new_events(&mut self, epoch: u64, is_resent: bool) {
+        if is_resent || self.entries.letters.iter().any(is_placeholder) {
+            self.first_ordinal = first_new_ordinal(epoch);
+        }
     }
 
     /// Returns the AS OF of the snapshot that the caller must read. The caller must also read the
@@ -234,7 +248,7 @@ impl ViewReplay {
         let mut rows = std::mem::replace(&mut self.rows, empty);
         rows.timestamps.fill(self.last);
         for ordinal in &mut rows.ordinals {
-            *ordinal = self.taken_rows;
+            *ordinal = self.first_ordinal + self.taken_rows;
             self.taken_rows += 1;
         }
         Some(rows)
@@ -256,7 +270,7 @@ impl ViewReplay {
                 outdated = self.outdated();
                 self.keep_absent(&entries);
                 self.delete_missing(&entries);
-                self.one_row_per_key(&entries.letters)
+                self.one_row_per_key()
             }
             Envelope::Diff => {
                 self.repeat_changes(&entries.letters);
@@ -282,7 +296,7 @@ impl ViewReplay {
 
     /// Returns the latest row of each replayable key. Sets the timestamp of every row to the last
     /// committed timestamp.
-    fn one_row_per_key(&mut self, entries: &[Entry]) -> Vec<Chunk> {
+    fn one_row_per_key(&mut self) -> Vec<Chunk> {
         let mut rows = self.rows.empty_like();
         let read = std::mem::replace(&mut self.rows, rows.clone());
         for row in 0..read.rows() {
@@ -293,13 +307,7 @@ impl ViewReplay {
         }
         drop(read);
         let mut chunks = netting::net(&[Arc::new(rows)], &self.view.key);
-        // A row that follows an outdated event must not have the idempotency key of the key's last event.
-        let follows_events = entries.iter().any(is_placeholder);
-        let first = if follows_events {
-            FOLLOW_UP_ORDINAL
-        } else {
-            self.taken_rows
-        };
+        let first = self.first_ordinal + self.taken_rows;
         for (slot, ordinal) in chunks.iter_mut().flat_map(|c| &mut c.ordinals).zip(first..) {
             *slot = ordinal;
         }

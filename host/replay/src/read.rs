@@ -366,8 +366,10 @@ impl ViewRead {
             ViewReplay::new(sink_id, index, &self.view, envelope, self.upper(), entries)?;
         replay.keeps_deleted_rows = self.options.keeps_deleted_rows;
         replay.omits_deletes = self.options.resends_rows;
-        replay.ignores_timestamps = self.config.guarantee == Guarantee::Transactional
-            || (self.options.resends_rows && self.has_receiver());
+        let resends_events = self.options.resends_rows && self.has_receiver();
+        replay.ignores_timestamps =
+            self.config.guarantee == Guarantee::Transactional || resends_events;
+        replay.number_as_new_events(self.checkpoint.epoch, resends_events);
         Ok(replay)
     }
 

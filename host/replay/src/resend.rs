@@ -9,7 +9,7 @@
 //! stops matching as a delete, and would miss a duplicated key. An event's idempotency key also depends
 //! on its position among all changes of its timestamp.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::convert::Infallible;
 use std::sync::Arc;
 
@@ -107,6 +107,42 @@ pub fn key_line(sink_id: &str, view: &View, row: &Chunk) -> String {
     line.to_string()
 }
 
+/// The keys that are left out of a resend, because they are duplicated at one of its times. The upsert stream
+/// would show their withheld rows as changes, and the removal of one of their rows as a delete.
+#[derive(Default)]
+pub struct DuplicatedKeys {
+    /// Whether each key has been selected, by its digest.
+    is_selected: HashMap<u128, bool>,
+}
+
+impl DuplicatedKeys {
+    fn digest(view: &View, row: &Chunk) -> u128 {
+        digest(&json!(keys::key(view, row, 0)).to_string())
+    }
+
+    /// Adds the key of `row`.
+    pub fn add(&mut self, view: &View, row: &Chunk) {
+        self.is_selected.insert(Self::digest(view, row), false);
+    }
+
+    /// Returns whether a selected `row` must be left out, and counts its key if so.
+    pub fn omits(&mut self, view: &View, row: &Chunk) -> bool {
+        if self.is_selected.is_empty() {
+            return false;
+        }
+        let found = self.is_selected.get_mut(&Self::digest(view, row));
+        found.map(|is_selected| *is_selected = true).is_some()
+    }
+
+    /// Returns the number of selected keys that were left out.
+    pub fn omitted(&self) -> usize {
+        self.is_selected
+            .values()
+            .filter(|is_selected| **is_selected)
+            .count()
+    }
+}
+
 /// Rebuilds the events of a period from the view's changes.
 pub struct PeriodEvents {
     sink_id: String,
@@ -179,6 +215,7 @@ impl PeriodEvents {
         &mut self,
         decoder: &Decoder,
         row: &impl Fields,
+        duplicated: &mut DuplicatedKeys,
     ) -> Result<Vec<String>, ReplayError> {
         let (time, is_violation) = match decode_one(decoder, row, &mut self.row)? {
             Decoded::Progress(_) => return Ok(Vec::new()),
@@ -197,7 +234,7 @@ impl PeriodEvents {
         let is_selected = (self.matching.as_ref())
             .is_none_or(|matching| matching.contains(&self.identity(&self.row)));
         // A key violation has no row, and must not become a delete.
-        if !is_selected || is_violation {
+        if !is_selected || duplicated.omits(&self.view, &self.row) || is_violation {
             return Ok(lines);
         }
         if self.paired_view.is_some() {

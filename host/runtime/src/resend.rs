@@ -11,7 +11,9 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use mz_sink_core::dead_letter::entry;
 use mz_sink_core::types::{Envelope, Guarantee, Timestamp};
-use mz_sink_driver::{RepairHooks, ReplayFailure, ResendRequest, select_for_resend};
+use mz_sink_driver::{
+    RepairHooks, ReplayFailure, ResendRequest, ResendSelection, select_for_resend,
+};
 use mz_sink_message::{Message, command_with, plural, short_command};
 use mz_sink_replay::read::ReplayOptions;
 use mz_sink_replay::{Entries, PackedKeys, ReplayError, Replayed, Stays};
@@ -27,6 +29,9 @@ use crate::{Deployment, Failure, verify};
 /// next commit in between.
 const ATTEMPTS: usize = 4;
 const COMMIT_WAIT: Duration = Duration::from_secs(1);
+
+const DUPLICATED: &str = "its key is duplicated, or was during the period; once it is unique, \
+                          `--where` without `--since` sends its current row";
 
 /// The state of a running resend, which another task can watch and interrupt.
 #[derive(Debug, Default)]
@@ -75,11 +80,17 @@ pub async fn resend(
     };
     check(deployment, request, options).map_err(|message| Failure::usage("arguments", message))?;
     let mut selected = Selected::default();
+    let selection = select(deployment, request, &mut selected, progress).await?;
     let mut resent = Resent {
-        view: select(deployment, request, &mut selected, progress).await?,
+        view: selection.view,
         selected: selected.len() as u64,
         ..Resent::default()
     };
+    if selection.duplicated_keys > 0 {
+        resent
+            .left
+            .insert(DUPLICATED.into(), selection.duplicated_keys);
+    }
     if is_dry_run {
         return Ok(resent);
     }
@@ -168,13 +179,13 @@ fn check(
     }
 }
 
-/// Adds the rows or events of `request` to `selected`, and returns the name of their view.
+/// Adds the rows or events of `request` to `selected`.
 async fn select(
     deployment: &Deployment,
     request: &ResendRequest,
     selected: &mut Selected,
     progress: &ResendProgress,
-) -> Result<String, Failure> {
+) -> Result<ResendSelection, Failure> {
     let mut visit = |line: String| {
         let letter = entry(&line, selected.len()).map_err(io::Error::other)?;
         (selected.push(&letter)).map_err(|failure| io::Error::other(failure.text()))?;
@@ -198,11 +209,11 @@ async fn select(
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     };
-    let view = tokio::select! {
-        view = Box::pin(read) => view,
+    let selection = tokio::select! {
+        selection = Box::pin(read) => selection,
         () = interruption => return Err(interrupted()),
     };
-    view.map_err(|error| match &error {
+    selection.map_err(|error| match &error {
         ReplayFailure::Replay(ReplayError::PeriodLost { earliest }) => {
             period_lost(error.message(), *earliest)
         }

@@ -87,6 +87,9 @@ impl<H: Http + Clock + Log> ReadBack for OpenSearch<H> {
             None => {
                 self.wait_for_readers(view)?;
                 source = self.source_filter(view)?;
+                if let Some(checkpoint) = self.control.text().map(String::from) {
+                    self.use_own_keys(&checkpoint);
+                }
                 let begun = existing(self.begin(&self.aliases[view]));
                 let table = &self.tables[view];
                 let name = |column: usize| table.columns[column].name.as_str();

@@ -409,7 +409,7 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
 
     /// Derives the ids of documents without the columns that the host has added to the key for `index`. Only
     /// a checkpoint says which those are.
-    fn use_own_keys(&mut self, checkpoint: &str) {
+    pub(crate) fn use_own_keys(&mut self, checkpoint: &str) {
         for (table, view) in self.tables.iter_mut().zip(&self.document.views) {
             if table.has_partitions()
                 && let Some(stored) = StoredView::find(Some(checkpoint), &view.name)

@@ -100,14 +100,14 @@ impl<H: Host> TableSink<H> {
                 let is_table = matches!(found.kind, 'r' | 'p');
                 let may_read =
                     is_table && no_access.is_none() && found.missing_privileges.is_empty();
-                let is_changing = coverage == Coverage::Changing;
                 if is_table && plans {
                     self.plan(at, table, stored_view, found, &mut coverage, findings)?;
                 }
                 let misfits = fit::check(table, view, found);
                 self.inspect_table(table, found, misfits, coverage, may_read, findings)?;
-                // The snapshot of a changing view can give the table another key.
-                if is_table && may_read && !is_changing {
+                // A snapshot replaces the constraint of a view that has another key now.
+                if is_table && may_read && stored_view.is_none_or(|former| former.has_key_of(view))
+                {
                     self.report_null_keys(table, view, found)?;
                 }
             }

@@ -113,7 +113,7 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
     } else {
         output::print(&arguments.text(&report))?;
     }
-    if report.left.is_empty() {
+    if report.left.is_empty() || arguments.dry_run {
         return Ok(());
     }
     Err(
@@ -197,10 +197,11 @@ impl Arguments {
 
     fn text(&self, report: &ResendReport) -> String {
         let view = one_line(&report.view);
-        if self.dry_run {
-            return format!("would send {} of {view}\n", self.counted(report.selected));
-        }
-        let mut text = format!("sent {} of {view}\n", self.counted(report.sent));
+        let mut text = if self.dry_run {
+            format!("would send {} of {view}\n", self.counted(report.selected))
+        } else {
+            format!("sent {} of {view}\n", self.counted(report.sent))
+        };
         if report.followed > 0 {
             let keys = counted(report.followed, "key", "keys");
             text += &format!("sent the current state of {keys} whose last event was outdated\n");

@@ -50,6 +50,12 @@ pub(crate) fn subscribe_duplicated_texts(
     subscribe_to(&format!("{in_destinations} UNION ALL {in_view}"), as_of)
 }
 
+/// Returns a relation with the keys that occur in several rows of `relation`.
+pub(crate) fn duplicated_keys(relation: &str, key: &[String]) -> String {
+    let key = identifiers(key, ", ");
+    format!("({})", select_groups(&key, relation, &key))
+}
+
 fn select_groups(values: &str, from: &str, key: &str) -> String {
     format!("SELECT {values} FROM {from} GROUP BY {key} HAVING count(*) > 1")
 }

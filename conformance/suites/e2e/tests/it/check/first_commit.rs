@@ -82,6 +82,8 @@ async fn a_null_group_fails_until_the_table_of_the_application_can_hold_it() {
         if !constraint.is_empty() {
             let rejecting = format!("{config}on_violation = 'reject'");
             check(&rejecting).await.assert(0, &[FOUND]);
+            let run = command(world, &config, "run postgres --once").await;
+            run.assert(1, &["null-in-key"]);
         }
         let ended = check(&config).await;
         assert_eq!(ended.code, Some(1), "{}", ended.output);

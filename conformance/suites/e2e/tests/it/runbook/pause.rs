@@ -61,11 +61,11 @@ async fn a_sink_is_paused_between_its_runs_and_resumes_when_its_time_is_over() {
     site.run("resume").await.assert(0, &["resumed"]);
     assert_eq!(site.json("status").await["health"]["state"], "stopped");
 
-    site.run("pause").await.assert(0, &[]);
+    let paused = site.json("pause --for 3s").await;
+    let until = paused["pause"]["until"].as_u64().unwrap();
     let mut worker = site.start("run");
-    worker.until_logged("an operator paused it").await;
-    site.run("pause --for 200ms").await.assert(0, &[]);
     site.committed(&mut worker).await;
+    assert!(std::time::UNIX_EPOCH.elapsed().unwrap().as_millis() >= u128::from(until));
     assert_eq!(site.take_changes(), ["1=new"]);
 }
 

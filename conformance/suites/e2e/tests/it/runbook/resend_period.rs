@@ -117,6 +117,50 @@ async fn an_old_event_is_an_open_dead_letter_until_the_current_row_has_followed_
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
+async fn a_key_is_left_out_while_it_is_duplicated_and_from_such_a_period() {
+    let site = Site::events("").await;
+    site.catch_up().await;
+    let since = site.json("status").await["frontier"].clone();
+    site.sql("UPDATE $ SET v = 'new' WHERE k = 2").await;
+    site.sql("INSERT INTO $ VALUES (1, 9, 'twin')").await;
+    site.run("run --once").await;
+    site.take_events();
+    let current = "resend --where \"k = 1\" --yes";
+    site.run(current)
+        .await
+        .assert(1, &["its key is duplicated"]);
+    assert_eq!(site.take_events(), []);
+
+    site.sql("DELETE FROM $ WHERE v = 'twin'").await;
+    site.run("run --once").await;
+    site.take_events();
+    let period = format!("resend --since {} --yes", since.as_str().unwrap());
+    site.run(&period)
+        .await
+        .assert(1, &["its key is duplicated"]);
+    assert_eq!(site.take_changes(), ["2=new"]);
+    site.run(current).await.assert(0, &["sent 1 row"]);
+    assert_eq!(site.take_changes(), ["1=a"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
+async fn each_resend_at_one_frontier_gives_current_rows_new_idempotency_keys() {
+    let site = Site::events("").await;
+    let (period, _) = change_rows(&site).await;
+    let mut seen = Vec::new();
+    for options in ["", "", &period, &period] {
+        let line = format!("resend --where \"k = 1\" {options} --yes");
+        site.run(&line).await.assert(0, &[]);
+        let current = site.take_events().pop().unwrap();
+        assert_eq!(current.change, "1=new");
+        assert!(!seen.contains(&current), "{current:?}");
+        seen.push(current);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_period_without_history_is_refused_with_the_earliest_time() {
     let site = Site::events("").await;
     site.lose_history().await;

@@ -63,6 +63,14 @@ async fn each_value_has_its_rows_under_their_own_ids_through_moves_snapshots_and
             );
         }
 
+        let destination = if setting == "index" {
+            "--row v=old"
+        } else {
+            ""
+        };
+        let explained = succeeds(&search, &format!("explain -- --row k=2 {destination}")).await;
+        assert!(explained.contains("delivered and equal"), "{explained}");
+
         let path = format!("/{}-old/_doc/9?refresh=true", search.alias);
         search
             .ask("PUT", &path, &json!({ "k": 9, "v": "old" }))
