@@ -98,7 +98,7 @@ impl ViewReplay {
             if time >= frontier {
                 return Err(ReplayError::TooEarly { frontier, time });
             }
-            selected.add(&entry.key, time == last || is_placeholder(&entry));
+            selected.add(&entry.key, time == last);
             inexact.extend(kept::inexact_key(view, &entry).map(|key| (key, entry.key.clone())));
             aliases.add(view, &entry);
             if entry.category == KEY_VIOLATION && time == last {
@@ -131,11 +131,13 @@ impl ViewReplay {
         })
     }
 
-    /// Keeps a receiver from mistaking the rows for events that it has, if they are resent or follow
-    /// outdated events.
-    pub(crate) fn number_as_new_events(&mut self, epoch: u64, is_resent: bool) {
+    /// Makes new events of the rows, if they are resent or follow outdated events. A receiver takes those
+    /// whenever their keys have changed, so the snapshot is of the last committed timestamp. Unlike a change,
+    /// it shows the row that remains of a duplicated key.
+    pub(crate) fn make_new_events(&mut self, epoch: u64, is_resent: bool) {
         if is_resent || self.entries.letters.iter().any(is_placeholder) {
             self.first_ordinal = first_new_ordinal(epoch);
+            self.as_of = self.last;
         }
     }
 
@@ -201,7 +203,7 @@ impl ViewReplay {
             is_violation || (time == self.last && self.just_duplicated.contains(&key));
         let was_violation = self.stays.contains_key(&key);
         let may_replace = refused_last || self.ignores_timestamps;
-        let stays = match time < self.last {
+        let stays = match time < self.last || time == self.as_of {
             true => None,
             // The key cannot be replayed yet in two cases. First, the target may already hold a row
             // for it with the last committed timestamp. Second, one of several rows with this key

@@ -367,9 +367,8 @@ impl ViewRead {
         replay.keeps_deleted_rows = self.options.keeps_deleted_rows;
         replay.omits_deletes = self.options.resends_rows;
         let resends_events = self.options.resends_rows && self.has_receiver();
-        replay.ignores_timestamps =
-            self.config.guarantee == Guarantee::Transactional || resends_events;
-        replay.number_as_new_events(self.checkpoint.epoch, resends_events);
+        replay.ignores_timestamps = self.config.guarantee == Guarantee::Transactional;
+        replay.make_new_events(self.checkpoint.epoch, resends_events);
         Ok(replay)
     }
 

@@ -25,7 +25,7 @@ impl SelectedKeys {
     }
 
     /// Returns whether a change at the last committed timestamp may be written, because it is the dead
-    /// letter or must follow an outdated event. Returns `None` if `key` is not selected.
+    /// letter. Returns `None` if `key` is not selected.
     pub(super) fn may_write_last(&self, key: &str) -> Option<bool> {
         self.0.get(&id(key)).map(|state| state.may_write_last)
     }

@@ -252,7 +252,17 @@ impl Statements<'_> {
             ("had_row", "boolean", flags(|period| period.had_row)),
         ];
         let rows = version::rows(versions);
-        (self.table).relation_with(columns.iter().copied(), self.chunk, &rows, more)
+        let mut relation =
+            (self.table).relation_with(columns.iter().copied(), self.chunk, &rows, more);
+        if self.kind == History::Scd2 {
+            // A change touches three index entries, and neighbouring keys share their pages.
+            let key = Vec::from_iter(self.table.key.iter().map(|at| format!("n.c{at}"))).join(", ");
+            relation.sql = format!(
+                "(SELECT * FROM {} ORDER BY {key}, n.place) AS n",
+                relation.sql
+            );
+        }
+        relation
     }
 
     /// The condition that `t` has other values than `n`.
