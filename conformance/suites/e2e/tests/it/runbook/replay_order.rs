@@ -26,7 +26,8 @@ async fn the_current_row_follows_a_withheld_one_whose_key_was_mended_in_the_last
         site.run("run --once").await;
         let twin = ["1", "9", "twin"].map(|value| Some(value.into())).into();
         let mended = (site.control.apply(&site.table.name, vec![(twin, -1)])).unwrap();
-        site.run(&format!("run --up-to {}", mended + 1)).await;
+        let line = format!("run --set source.up_to={}", mended + 1);
+        assert_ne!(site.run(&line).await.code, Some(2));
         site.take_events();
         site.run("dlq replay --all --yes").await.assert(0, &[]);
         assert_eq!(site.take_changes(), ["1=twin", "1=a"], "{settings}");
