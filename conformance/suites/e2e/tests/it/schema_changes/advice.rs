@@ -93,6 +93,11 @@ const ALLOW_SHORT: Action = Set("source.allow_short_retention = true");
 const WIDE_ROW: Action =
     Source("INSERT INTO blue.t SELECT g, repeat('x', 3000), g FROM generate_series(4, 4) g");
 const NULL_KEY: Action = Source("INSERT INTO blue.t VALUES (NULL, 'x', 1)");
+const MANY_ROWS: Action =
+    Source("INSERT INTO blue.t SELECT g, repeat('x', 3000), g FROM generate_series(4, 1000) g");
+const BAD_QUERY: &str = "{ query = 'DELETE FROM u', name = 't', key = ['k'] },";
+const BOTH: &str = "{ object = 'blue.t', key = ['k'] },{ object = 'u', key = ['k'] },";
+const WRONG_PIN: &str = "[component]\ndigest = 'sha256:0000000000000000000000000000000000000000000000000000000000000000'";
 
 /// Errors that do not depend on the sink. They are played with turbopuffer, which needs no server.
 #[rustfmt::skip]
@@ -127,6 +132,25 @@ const ANY_SINK: &[&[Action]] = &[
     // The deletion of a row without a key is a dead letter too, so correcting the view is not enough.
     &[NULL_KEY, Fails("run --once", "undelivered", "dlq"), Source("UPDATE blue.t SET k = 3 WHERE k IS NULL"),
       Fails("run --once", "undelivered", "dlq replay"), Command("dlq replay --all --yes"), Command("run --once")],
+    &[INSERT, Edit("blue.t", "a.b.c.d"), Stops("catalog", "correct it"), Edit("a.b.c.d", "blue.t")],
+    &[INSERT, Edit(T, BAD_QUERY), Stops("bad-query", "source.query"), Edit(BAD_QUERY, T)],
+    &[INSERT, Simulate(|server| server.set_own_timeline("u").unwrap()), Edit(T, BOTH),
+      Stops("own-timeline", "its own sink"), Edit(U, "")],
+    &[INSERT, Simulate(|server| server.fail_statements("SUBSCRIBE", Some(Failure::authentication_expired()))),
+      Stops("credentials-expired", "renew"), Simulate(|server| server.fail_statements("SUBSCRIBE", None))],
+    &[INSERT, Edit("[component]", WRONG_PIN), Stops("component", "digest"), Edit(WRONG_PIN, "[component]")],
+    &[INSERT, Edit("[limits]", "[limits]\ncomponent.size = '100KiB'"), Stops("component-limit", "raise it"),
+      Edit("'100KiB'", "'64MiB'")],
+    &[MANY_ROWS, Edit("[limits]", "[limits]\nmemory = '2MiB'"), Stops("sink-limit", "limits.memory"),
+      Edit("'2MiB'", "'512MiB'")],
+    &[MANY_ROWS, Set("buffer = { memory = '64KiB', spill = '128KiB' }"), Stops("timestamp-too-large", "buffer.spill"),
+      Edit("'128KiB'", "'1GiB'")],
+    &[MANY_ROWS, Set("buffer = { memory = '64KiB', dir = '/proc' }"), Stops("spill", "buffer.dir"), Edit("'/proc'", "'.'")],
+    &[NULL_KEY, Edit("[limits]", "[limits]\ndead_letter_file = '10B'"), Stops("dead-letter", "dead_letter_file"),
+      Edit("'10B'", "'1MiB'"), Fails("run --once", "undelivered", "dlq")],
+    &[INSERT, Set("ledger.store = 'file:/proc/ledger'"), Stops("ledger", "ledger.store"), Edit("/proc/ledger", "ledger")],
+    &[INSERT, Command("resnapshot --yes"), Fails("verify", "snapshot-pending", "run the sink")],
+    &[INSERT, DELETE_DOCUMENT, Fails("checkpoint export", "checkpoint", "start the sink")],
 ];
 
 #[rustfmt::skip]
