@@ -145,10 +145,10 @@ const ANY_SINK: &[&[Action]] = &[
       Edit("'2MiB'", "'512MiB'")],
     &[MANY_ROWS, Set("buffer = { memory = '64KiB', spill = '128KiB' }"), Stops("timestamp-too-large", "buffer.spill"),
       Edit("'128KiB'", "'1GiB'")],
-    &[MANY_ROWS, Set("buffer = { memory = '64KiB', dir = '/proc' }"), Stops("spill", "buffer.dir"), Edit("'/proc'", "'.'")],
+    &[MANY_ROWS, Set("buffer = { memory = '64KiB', dir = 'mz-wasm-sink.toml' }"), Stops("spill", "buffer.dir"), Edit("'mz-wasm-sink.toml'", "'.'")],
     &[NULL_KEY, Edit("[limits]", "[limits]\ndead_letter_file = '10B'"), Stops("dead-letter", "dead_letter_file"),
       Edit("'10B'", "'1MiB'"), Fails("run --once", "undelivered", "dlq")],
-    &[INSERT, Set("ledger.store = 'file:/proc/ledger'"), Stops("ledger", "ledger.store"), Edit("/proc/ledger", "ledger")],
+    &[INSERT, Set("ledger.store = 'file:mz-wasm-sink.toml/ledger'"), Stops("ledger", "ledger.store"), Edit("mz-wasm-sink.toml/", "")],
     &[INSERT, Command("resnapshot --yes"), Fails("verify", "snapshot-pending", "run the sink")],
     &[INSERT, DELETE_DOCUMENT, Fails("checkpoint export", "checkpoint", "start the sink")],
 ];
