@@ -28,6 +28,8 @@ enum Action {
     Cure,
     /// Does something to the simulated Materialize.
     Simulate(fn(&Control)),
+    /// Does something to the path `folder` beside the configuration.
+    Folder(fn(&std::path::Path) -> std::io::Result<()>),
     /// Starts a worker.
     Start,
     /// Starts a second worker beside the first, and stops it once it has committed.
@@ -40,6 +42,8 @@ enum Action {
     AdvisedCommand,
     /// Runs a command that a component can only mention.
     Command(&'static str),
+    /// Writes the output of a command to the file `saved`.
+    Save(&'static str),
     /// Runs the SQL in the error that starts with this word.
     AdvisedSql(&'static str),
     /// The same in Materialize.
@@ -95,7 +99,8 @@ const WIDE_ROW: Action =
 const NULL_KEY: Action = Source("INSERT INTO blue.t VALUES (NULL, 'x', 1)");
 const MANY_ROWS: Action =
     Source("INSERT INTO blue.t SELECT g, repeat('x', 3000), g FROM generate_series(4, 1000) g");
-const BAD_QUERY: &str = "{ query = 'DELETE FROM u', name = 't', key = ['k'] },";
+const VIEWS: &str = "source.views = [{ object = 'blue.t', key = ['k'] },]";
+const BAD_QUERY: &str = "source.query = 'DELETE FROM u'\nsource.name = 't'\nsource.key = ['k']";
 const BOTH: &str = "{ object = 'blue.t', key = ['k'] },{ object = 'u', key = ['k'] },";
 const WRONG_PIN: &str = "[component]\ndigest = 'sha256:0000000000000000000000000000000000000000000000000000000000000000'";
 
@@ -133,7 +138,7 @@ const ANY_SINK: &[&[Action]] = &[
     &[NULL_KEY, Fails("run --once", "undelivered", "dlq"), Source("UPDATE blue.t SET k = 3 WHERE k IS NULL"),
       Fails("run --once", "undelivered", "dlq replay"), Command("dlq replay --all --yes"), Command("run --once")],
     &[INSERT, Edit("blue.t", "a.b.c.d"), Stops("catalog", "correct it"), Edit("a.b.c.d", "blue.t")],
-    &[INSERT, Edit(T, BAD_QUERY), Stops("bad-query", "source.query"), Edit(BAD_QUERY, T)],
+    &[INSERT, Edit(VIEWS, BAD_QUERY), Stops("bad-query", "source.query"), Edit(BAD_QUERY, VIEWS)],
     &[INSERT, Simulate(|server| server.set_own_timeline("u").unwrap()), Edit(T, BOTH),
       Stops("own-timeline", "its own sink"), Edit(U, "")],
     &[INSERT, Simulate(|server| server.fail_statements("SUBSCRIBE", Some(Failure::authentication_expired()))),
@@ -143,14 +148,17 @@ const ANY_SINK: &[&[Action]] = &[
       Edit("'100KiB'", "'64MiB'")],
     &[MANY_ROWS, Edit("[limits]", "[limits]\nmemory = '2MiB'"), Stops("sink-limit", "limits.memory"),
       Edit("'2MiB'", "'512MiB'")],
-    &[MANY_ROWS, Set("buffer = { memory = '64KiB', spill = '128KiB' }"), Stops("timestamp-too-large", "buffer.spill"),
+    &[MANY_ROWS, Set("buffer = { memory = '64KiB', spill = '128KiB' }"),
+      Edit("[commit]", "[commit]\nmax_bytes = '64KiB'"), Stops("timestamp-too-large", "buffer.spill"),
       Edit("'128KiB'", "'1GiB'")],
-    &[MANY_ROWS, Set("buffer = { memory = '64KiB', dir = 'mz-wasm-sink.toml' }"), Stops("spill", "buffer.dir"), Edit("'mz-wasm-sink.toml'", "'.'")],
+    &[Folder(|path| std::fs::create_dir(path)), Set("buffer = { memory = '64KiB', dir = 'folder' }"), Start,
+      Folder(|path| std::fs::remove_dir_all(path)), MANY_ROWS, Stops("spill", "buffer.dir"), Edit("'folder'", "'.'")],
     &[NULL_KEY, Edit("[limits]", "[limits]\ndead_letter_file = '10B'"), Stops("dead-letter", "dead_letter_file"),
       Edit("'10B'", "'1MiB'"), Fails("run --once", "undelivered", "dlq")],
-    &[INSERT, Set("ledger.store = 'file:mz-wasm-sink.toml/ledger'"), Stops("ledger", "ledger.store"), Edit("mz-wasm-sink.toml/", "")],
-    &[INSERT, Command("resnapshot --yes"), Fails("verify", "snapshot-pending", "run the sink")],
-    &[INSERT, DELETE_DOCUMENT, Fails("checkpoint export", "checkpoint", "start the sink")],
+    &[Http("POST", "/ACTIVE", r#"{"deletes": ["1"]}"#), Command("resnapshot --yes"),
+      Fails("verify --repair --yes", "snapshot-pending", "run the sink")],
+    &[INSERT, Fails("checkpoint import --yes --from mz-wasm-sink.toml", "checkpoint", "checkpoint export"),
+      Save("checkpoint export"), Command("checkpoint import --yes --from saved")],
 ];
 
 #[rustfmt::skip]
@@ -254,6 +262,7 @@ async fn play(kind: Kind, actions: &[Action]) {
             }
             Cure => sink.control.cure("blue.t").unwrap(),
             Simulate(action) => action(&sink.control),
+            Folder(action) => action(&sink.world.file("folder")).unwrap(),
             Start => host = Some(sink.running().await),
             TakeOver => {
                 let mut successor = sink.spawn("run");
@@ -294,6 +303,9 @@ async fn play(kind: Kind, actions: &[Action]) {
                     .assert_clean();
             }
             Command(line) => drop(sink.command(line).await.assert_clean()),
+            Save(line) => {
+                std::fs::write(sink.world.file("saved"), sink.command(line).await.stdout).unwrap()
+            }
             AdvisedSource(word) => {
                 let sql = &error[error.find(word).unwrap()..];
                 sink.source(sql.lines().next().unwrap()).await;
