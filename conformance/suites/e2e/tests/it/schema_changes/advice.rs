@@ -42,7 +42,7 @@ enum Action {
     AdvisedCommand,
     /// Runs a command that a component can only mention.
     Command(&'static str),
-    /// Writes the output of a command to the file `saved`.
+    /// Writes the output of a command to a file, which later commands call `SAVED`.
     Save(&'static str),
     /// Runs the SQL in the error that starts with this word.
     AdvisedSql(&'static str),
@@ -157,8 +157,8 @@ const ANY_SINK: &[&[Action]] = &[
       Edit("'10B'", "'1MiB'"), Fails("run --once", "undelivered", "dlq")],
     &[Http("POST", "/ACTIVE", r#"{"deletes": ["1"]}"#), Command("resnapshot --yes"),
       Fails("verify --repair --yes", "snapshot-pending", "run the sink")],
-    &[INSERT, Fails("checkpoint import --yes --from mz-wasm-sink.toml", "checkpoint", "checkpoint export"),
-      Save("checkpoint export"), Command("checkpoint import --yes --from saved")],
+    &[INSERT, Save("checkpoint show"), Fails("checkpoint import --yes --from SAVED", "checkpoint", "checkpoint export"),
+      Save("checkpoint export"), Command("checkpoint import --yes --from SAVED")],
 ];
 
 #[rustfmt::skip]
@@ -240,6 +240,8 @@ async fn play(kind: Kind, actions: &[Action]) {
         .await
         .map(|committed| committed.namespace)
         .unwrap_or_default();
+    let saved = sink.world.file("saved");
+    let with_saved = |line: &str| line.replace("SAVED", saved.to_str().unwrap());
     let mut host = None;
     let mut error = String::new();
     for action in actions {
@@ -270,7 +272,7 @@ async fn play(kind: Kind, actions: &[Action]) {
                 stop(successor).await;
             }
             Fails(line, code, advice) => {
-                let ended = sink.command(line).await;
+                let ended = sink.command(&with_saved(line)).await;
                 ended.error().clone_into(&mut error);
                 let has_code = error.starts_with(&format!("error[{code}]"));
                 assert!(has_code && ended.says(advice), "{}", ended.output);
@@ -302,10 +304,8 @@ async fn play(kind: Kind, actions: &[Action]) {
                     .await
                     .assert_clean();
             }
-            Command(line) => drop(sink.command(line).await.assert_clean()),
-            Save(line) => {
-                std::fs::write(sink.world.file("saved"), sink.command(line).await.stdout).unwrap()
-            }
+            Command(line) => drop(sink.command(&with_saved(line)).await.assert_clean()),
+            Save(line) => std::fs::write(&saved, sink.command(line).await.stdout).unwrap(),
             AdvisedSource(word) => {
                 let sql = &error[error.find(word).unwrap()..];
                 sink.source(sql.lines().next().unwrap()).await;
