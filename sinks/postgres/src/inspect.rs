@@ -95,7 +95,9 @@ impl<H: Host> TableSink<H> {
                     Coverage::FirstStart => self.check_creatable(table),
                     Coverage::Added | Coverage::Changing | Coverage::Unknown => Ok(()),
                 })?);
-                self.report_null_keys(table, view, found)?;
+                if no_access.is_none() {
+                    self.report_null_keys(table, view, found)?;
+                }
             } else if is_own {
                 let is_table = matches!(found.kind, 'r' | 'p');
                 let may_read =
