@@ -54,12 +54,17 @@ async fn a_tenant_explains_resends_and_pauses() {
     fixture.host.terminate().unwrap();
     fixture.host.end(PATIENCE).await.unwrap();
     (fixture.host, fixture.url) = Fixture::serve(&fixture.directory).await;
-    let status = fixture.run(STATUS, "status s0").await;
-    status.assert(0, &["paused it until 20", "(reason: move)", "history"]);
-    fixture
-        .run(DEPLOY, "pause s0 --for 1ms")
-        .await
-        .assert(0, &[]);
+    // The server listens before it has loaded its sinks.
+    let mut wait = e2e::Wait::new("the paused sink");
+    let status = loop {
+        let status = fixture.run(STATUS, "status s0").await;
+        if status.output.contains("paused it until 20") {
+            break status;
+        }
+        wait.pending(status.output).await.unwrap();
+    };
+    status.assert(0, &["(reason: move)", "history"]);
+    fixture.run(DEPLOY, "resume s0").await.assert(0, &[]);
     fixture.delivers(3).await;
 }
 
