@@ -568,7 +568,12 @@ async fn a_streamed_snapshot_that_fails_after_its_first_rows_is_not_omitted_agai
         })
         .await;
         site.sql(&["INSERT INTO data.green VALUES (8, 'h')"]).await;
-        site.control.fail_subscriptions(OBJECT, failure).unwrap();
+        // The slice is declared before it runs, and a failure reaches only a running subscription.
+        let mut wait = e2e::Wait::new("the end of the sink");
+        while host.runs().unwrap() {
+            (site.control.fail_subscriptions(OBJECT, failure.clone())).unwrap();
+            wait.pending(()).await.unwrap();
+        }
         site.control.stall_slice(OBJECT, None).unwrap();
         let ended = host.end(PATIENCE).await.unwrap();
         assert_ne!(ended.code, Some(0), "{}", ended.output);
