@@ -147,7 +147,8 @@ impl ViewReplay {
     ///
     /// The AS OF is one millisecond before the last committed timestamp. A convergent target may
     /// hold a row with the last committed timestamp, and would not replace it with a row that has
-    /// the same timestamp. Reading earlier reveals such keys, as changes after the snapshot.
+    /// the same timestamp. Reading earlier reveals such keys, as changes after the snapshot. Rows that
+    /// become new events need no such care, and are read at the last committed timestamp.
     pub fn reads_at(&self) -> Option<Timestamp> {
         (self.envelope == Envelope::Upsert).then_some(self.as_of)
     }
