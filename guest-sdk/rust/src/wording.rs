@@ -95,3 +95,21 @@ pub fn quotation(text: &str) -> String {
     let inner = shortened(text).replace(['“', '”'], "\"").replace('`', "'");
     format!("“{inner}”")
 }
+
+/// Tells `check` that a row with NULL in its key becomes a dead letter, so that it looks for one.
+pub fn report_rejected_null_keys(host: &impl Log, views: &[View]) {
+    for view in views {
+        let key = view.key.iter().map(|at| &view.columns[*at]);
+        for column in key.filter(|column| column.nullable) {
+            let fields = [
+                ("mz:null-key", view.name.as_str()),
+                ("mz:column", column.name.as_str()),
+                (
+                    REMEDY,
+                    "replace NULL in the view, for example with COALESCE",
+                ),
+            ];
+            host.log(Level::Warn, "it will become a dead letter", &fields);
+        }
+    }
+}

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
+use mz_sink_core::checkpoint::StoredPause;
 use mz_sink_message::{Message, command};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -24,8 +25,12 @@ pub struct Pause {
     pub since: Option<u64>,
     /// When the sink resumes by itself. `null` if only an operator resumes it.
     pub until: Option<u64>,
-    /// Whether the pause could not be stored, so that it ends with the process.
+    /// Whether the state folder lacks the pause. It then ends with the process if it is local.
     pub is_volatile: bool,
+    /// Whether the checkpoint lacks the pause so far, so that a worker on another machine would deliver.
+    pub is_local: bool,
+    /// Why the last attempt to add a local pause to the checkpoint has failed.
+    pub checkpoint_error: Option<String>,
 }
 
 /// The details of a new pause.
@@ -62,6 +67,20 @@ impl Pause {
         }
     }
 
+    /// Returns the pause in the form of a checkpoint, unless its beginning is unknown.
+    pub fn stored(&self) -> Option<StoredPause> {
+        Some(StoredPause {
+            reason: self.reason.clone(),
+            since: self.since?,
+            until: self.until,
+        })
+    }
+
+    /// Returns the time of a `resume` that ends the `current` pause, whichever clock has dated that.
+    pub fn resume_time(current: Option<&Self>) -> u64 {
+        now_ms().max(current.and_then(|pause| pause.since).unwrap_or(0))
+    }
+
     /// Returns whether the pause has a time limit, and that time has come.
     pub fn has_ended(&self) -> bool {
         self.until.is_some_and(|until| until <= now_ms())
@@ -73,13 +92,25 @@ impl Pause {
         if let Some(until) = self.until {
             text += &format!(" until {}", timestamp(until));
         }
-        if self.is_volatile {
+        if self.is_volatile && self.is_local {
             text += ", but a restart ends the pause, because the state folder cannot be written";
         }
         if let Some(reason) = &self.reason {
             text += &format!(" (reason: {reason})");
         }
+        if self.is_local {
+            text += ". Workers on other machines do not know that yet";
+        }
         Message::new(text).advise_with("run {} to continue", [command("resume")])
+    }
+}
+
+impl From<StoredPause> for Pause {
+    fn from(stored: StoredPause) -> Self {
+        Self {
+            since: Some(stored.since),
+            ..Self::new(stored.reason.as_deref(), stored.until)
+        }
     }
 }
 
@@ -98,6 +129,7 @@ impl PauseOptions {
         let reason = self.reason.as_ref().or(current.reason.as_ref());
         Pause {
             since: current.since.or(Some(now)),
+            is_local: true,
             ..Pause::new(reason.map(String::as_str), until)
         }
     }

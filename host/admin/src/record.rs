@@ -5,6 +5,7 @@ use std::str::FromStr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use mz_sink_core::checkpoint::StoredPause;
 use mz_sink_driver::Progress;
 use mz_sink_health::Activity;
 use mz_sink_message::{Audience, Form, Message};
@@ -104,6 +105,8 @@ struct RecordState {
     paused_version: Option<u64>,
     /// The details of the pause. They are not part of the request, whose changes restart a worker.
     pause: Pause,
+    /// See [`Pause::checkpoint_error`].
+    pause_error: Option<String>,
     /// The age at which a hold on the sink's history ends.
     hold_limit: Option<Duration>,
     /// The configuration in the sink's files, or why they are invalid.
@@ -199,9 +202,28 @@ impl Record {
         *self.wish.borrow()
     }
 
-    /// Returns the sink's pause, if it has one.
+    /// Returns the sink's own pause, or else the one in the checkpoint for which its worker waits.
     pub fn current_pause(&self) -> Option<Pause> {
-        self.wish().is_paused.then(|| self.state().pause.clone())
+        if self.wish().is_paused {
+            let state = self.state();
+            return Some(Pause {
+                checkpoint_error: state.pause_error.clone(),
+                ..state.pause.clone()
+            });
+        }
+        let stored = self.progress.stored_pause();
+        stored.filter(|_| self.has_worker()).map(Pause::from)
+    }
+
+    /// Notes why the pause could not be added to the checkpoint. `None` begins another attempt.
+    pub fn set_pause_error(&self, error: Option<String>) {
+        self.state().pause_error = error;
+    }
+
+    /// Notes that the checkpoint has `stored`.
+    pub fn set_pause_shared(&self, stored: &StoredPause) {
+        let pause = &mut self.state().pause;
+        pause.is_local &= pause.stored().as_ref() != Some(stored);
     }
 
     /// Notes the sink's `source.hold_limit`.

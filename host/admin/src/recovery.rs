@@ -20,7 +20,7 @@ pub use explain::{CountedRow, ExplainOptions, Explanation};
 pub use report::{RepairReport, RowDifference, ViewReport};
 pub use resend::{ResendOptions, ResendReport};
 
-/// The most rows of one view that a verification lists, or that a repair rewrites.
+/// The most rows of one view that a verification lists. A repair takes at least as many at a time.
 pub const MAX_DIFFERENCES: usize = 100_000;
 
 /// The default and the maximum of [`VerifyOptions::memory`].

@@ -3,9 +3,8 @@
 pub(crate) mod rejections;
 
 use std::collections::{HashMap, HashSet};
-use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 
-use crate::Row;
+use crate::{Difference, Fault, Row};
 use rejections::Rejections;
 
 /// The effect of a row in the view's stream on its key.
@@ -93,57 +92,6 @@ impl Counts {
         self.different += other.different;
         self.rejected += other.rejected;
     }
-}
-
-/// The way in which the target differs from the view for a key.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Fault {
-    /// The target lacks the row, or has fewer copies than the view.
-    Missing,
-    /// The target has a row that the view lacks, or has more copies than the view.
-    Extra,
-    /// The target's row has different values than the view's row.
-    Different,
-}
-
-/// A key for which the target differs from the view.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Difference {
-    /// The key's values, encoded as in [`Row::key`].
-    pub key: Vec<u8>,
-    /// Whether the target's row is missing, extra or different.
-    pub fault: Fault,
-    /// The view's latest values, encoded as in [`Row::rest`]. `None` if the view lacks the key.
-    pub view: Option<Vec<u8>>,
-    /// The target's values, encoded as in [`Row::rest`]. `None` if the target lacks the key.
-    pub target: Option<Vec<u8>>,
-    /// Short digests of `view` and `target`, once [`Self::drop_values`] has emptied them.
-    pub dropped: Option<[u32; 2]>,
-}
-
-impl Difference {
-    /// Frees the memory of the values.
-    pub fn drop_values(&mut self) {
-        self.dropped = Some(self.digests());
-        for values in self.view.iter_mut().chain(&mut self.target) {
-            *values = Vec::new();
-        }
-    }
-
-    /// Returns whether the view or the target has the same values in both differences.
-    pub fn shares_values(&self, other: &Self) -> bool {
-        let mut digests = self.digests().into_iter().zip(other.digests());
-        digests.any(|(own, other)| own == other)
-    }
-
-    fn digests(&self) -> [u32; 2] {
-        let short = |values: &Option<Vec<u8>>| values.as_deref().map_or(0, digest) as u32;
-        (self.dropped).unwrap_or_else(|| [short(&self.view), short(&self.target)])
-    }
-}
-
-fn digest(values: &[u8]) -> u64 {
-    BuildHasherDefault::<DefaultHasher>::new().hash_one(values)
 }
 
 /// Compares the view and the target for a subset of keys. The caller must supply every row with one
@@ -272,7 +220,7 @@ impl Comparison {
                 let found = state.wrong.as_ref().or(last).or(state.latest.as_ref());
                 differences.push(Difference {
                     key,
-                    dropped: None,
+                    has_values: true,
                     fault: match (missing, extra) {
                         (0, 0) => Fault::Different,
                         (0, _) => Fault::Extra,

@@ -14,6 +14,7 @@
 //! Like the protocol, this crate must not contain I/O, async, a clock or randomness.
 
 mod comparison;
+mod differences;
 mod expiry;
 pub mod explanation;
 mod form;
@@ -28,7 +29,8 @@ mod typed;
 pub mod verification;
 
 pub use comparison::rejections::Rejections;
-pub use comparison::{Change, Comparison, Counts, Difference, Fault};
+pub use comparison::{Change, Comparison, Counts};
+pub use differences::{Difference, Differences, Fault};
 pub use expiry::Expiry;
 pub use form::{Form, Row, count};
 pub use influences::Influences;

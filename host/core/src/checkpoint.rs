@@ -11,6 +11,7 @@ mod component;
 pub(crate) mod digest;
 mod endpoints;
 mod nonce;
+mod pause;
 pub(crate) mod settings;
 pub(crate) mod target;
 
@@ -20,6 +21,7 @@ pub(crate) use component::Component;
 use mz_sink_message::{Message, command};
 pub(crate) use nonce::LeaseMark;
 pub use nonce::{CommandState, Nonce};
+pub use pause::{PauseClock, StoredPause};
 use serde::ser::SerializeMap as _;
 use serde::{Deserialize, Serialize};
 

@@ -19,6 +19,9 @@ pub enum SteerError {
     /// Nothing is committed yet, so the next start takes a snapshot anyway.
     #[error("nothing is committed in the target yet, so the sink takes a snapshot anyway")]
     NothingCommitted,
+    /// Another command has the sink, and must not be interrupted.
+    #[error("another command has the sink; try again once it has ended")]
+    Held,
     /// The requested view is not in the checkpoint.
     #[error("there is no view {name:?}; the views are: {views}")]
     NoView {

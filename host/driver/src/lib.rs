@@ -79,7 +79,7 @@ pub use sink::{Page, ReadBack, Retire, Sink, open_to_write};
 pub use source::{BlockEnd, RowBlock, Source};
 pub use spill::{SpillFiles, SpillStore};
 pub use spill_total::SpillTotal;
-pub use steer::{Standing, SteerFailure, standing, steer};
+pub use steer::{Standing, SteerFailure, standing, steer, store_pause};
 pub use verify::{FoundRow, RowRequest, TargetListing, find_row};
 pub use verify::{Verified, VerifyFailure, VerifyOptions, VerifyProgress, count_rows, verify};
 pub use verify::{VerifyLimits, overlapping_views};

@@ -353,6 +353,9 @@ impl<B: RowBlock> Run<B> {
         if matches!(event, Event::Written(_)) {
             progress.wrote(self.reporter.writing_since.elapsed());
         }
+        if let (Event::SinkOpened(_), Some(clock)) = (&event, &self.services.pause_clock) {
+            session.set_pause_clock(clock());
+        }
         session.handle(start.elapsed(), event);
         Ok(())
     }

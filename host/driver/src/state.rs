@@ -13,7 +13,7 @@ use crate::ledger::LedgerOptions;
 /// What a writer is about to do with a sink.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Intent {
-    /// Only read, and change nothing.
+    /// Only read, or store a pause. The rows and the state stay as they are.
     Read,
     /// Run as the sink's worker.
     Run,

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::UNIX_EPOCH;
 
 use mz_sink_core::catalog::{self, Frontiers};
-use mz_sink_core::checkpoint::{Checkpoint, CheckpointError, ViewIdentity};
+use mz_sink_core::checkpoint::{Checkpoint, CheckpointError, StoredPause, ViewIdentity};
 use mz_sink_core::owner::Owner;
 use mz_sink_core::session::{SessionConfig, SessionError};
 use mz_sink_core::statements;
@@ -122,6 +122,43 @@ pub async fn steer(
     sink.close().await;
     source.disconnect().await;
     steered
+}
+
+/// Adds `pause` to the checkpoint. Unlike [`steer`], this accepts no change of the sink, and an unfinished
+/// load can continue afterwards. Does nothing if the sink has no checkpoint, because no worker has had it.
+///
+/// # Errors
+/// Returns an error if a command may not write to the sink, another command has it, or the write fails.
+pub async fn store_pause(
+    source: &mut impl Source,
+    sink: &mut impl Sink,
+    config: &SessionConfig,
+    pause: StoredPause,
+    operator: impl Fn() -> Operator,
+) -> Result<(), SteerFailure> {
+    let stored = async {
+        let writer = &mut Writer::new(sink, None);
+        let inspection = inspect_any_environment(source, writer, config).await?;
+        let Some(stored) = &inspection.stored else {
+            return Ok(());
+        };
+        let plan = |writer: &Writer<'_, _>, stored: Option<&str>, _| {
+            let stored = stored.ok_or(SessionError::CheckpointLost)?;
+            let found = inspection.admit(stored, &writer.policy, config)?.found;
+            if found.is_held() {
+                return Err(SteerError::Held.into());
+            }
+            Ok::<_, SteerFailure>(found.paused(pause.clone(), operator()))
+        };
+        let next = plan(writer, Some(stored), 0)?;
+        take(writer, Some(stored.clone()), next, plan)
+            .await
+            .map(drop)
+    };
+    let stored = stored.await;
+    sink.close().await;
+    source.disconnect().await;
+    stored
 }
 
 async fn replace(

@@ -318,6 +318,9 @@ impl<'a, S: Sink> Writer<'a, S> {
     /// Records the sink's owner in the checkpoint that a command is about to write. An unfinished load
     /// starts again after a command, which may have changed the target.
     pub(crate) fn annotate(&self, next: &mut Checkpoint) {
+        if self.intent == Intent::Read {
+            return;
+        }
         ledger::forget_load(next);
         if let Some(identity) = &self.identity {
             identity.claim.annotate(next);
@@ -495,7 +498,7 @@ impl<'a, S: Sink> Writer<'a, S> {
         leftovers: &Leftovers<'_>,
     ) -> Result<(), SessionError> {
         if let (Some(state), Some(Identity { claim, .. })) = (&self.state, &mut self.identity) {
-            if !self.has_adopted_state {
+            if !self.has_adopted_state && self.intent != Intent::Read {
                 // Always call `reserve` the first time, because a different ledger or dead-letter
                 // store may have been selected even if the owner is unchanged.
                 let is_claimed = stored.and_then(Owner::of) == Some(claim.owner);

@@ -18,7 +18,7 @@ use mz_sink_message::Message;
 
 use crate::declared;
 use crate::error::Unusable;
-use crate::events::EventCheck;
+use crate::events::DeliveryCheck;
 use crate::fault::{Fault, Point};
 use crate::finding::{Finding, Leftover, Test};
 use crate::problem::Problem;
@@ -444,7 +444,7 @@ impl<T: Target> Arena<T> {
             runs: 1,
             took,
             was_stopped: played.was_stopped,
-            event_check: played.event_check,
+            delivery_check: played.delivery_check,
             notes,
             finding,
         };
@@ -476,7 +476,7 @@ impl<T: Target> Arena<T> {
         let mut played = futures::stream::iter(runs).buffered(jobs.max(1));
         let mut count = 0;
         let mut was_stopped = false;
-        let mut event_check = EventCheck::default();
+        let mut delivery_check = DeliveryCheck::default();
         let mut found = None;
         let mut notes = BTreeSet::<&str>::new();
         while let Some(run) = played.next().await {
@@ -486,7 +486,7 @@ impl<T: Target> Arena<T> {
             count += 1;
             notes.extend(&run.2.caveats);
             was_stopped |= run.2.was_stopped;
-            event_check = event_check.max(run.2.event_check);
+            delivery_check = delivery_check.max(run.2.delivery_check);
             if run.2.problem.is_some() {
                 has_problem.store(true, Relaxed);
                 found = Some(run);
@@ -503,7 +503,7 @@ impl<T: Target> Arena<T> {
             about,
             runs: count,
             was_stopped,
-            event_check,
+            delivery_check,
             took: started.elapsed(),
             notes: notes.into_iter().map(Into::into).collect(),
             finding,

@@ -57,15 +57,17 @@ struct Mark<'a> {
 const OMITS_DELETIONS: &str =
     "no event reports a deleted row: unless this is intended, the sink loses deletions";
 
-/// How much a run could verify of a sink's events. A later variant proves more.
+/// How much a run could verify of what a sink has delivered. A later variant proves more.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub enum EventCheck {
-    /// The sink stores rows, or the scenario has no change that could be recognised.
+pub enum DeliveryCheck {
+    /// The scenario has no change that could be recognised, or leaves no value beside the keys.
     #[default]
     NotApplicable,
     /// No event has a recognisable value, so the run has only verified that each batch produced events.
     Counted,
-    /// The events were compared with the changes.
+    /// The rows that were read back have no value beside their keys, so an update could have been lost.
+    KeysOnly,
+    /// The events were compared with the changes, or the rows with their view.
     Compared,
 }
 
@@ -76,7 +78,7 @@ pub(crate) fn judge(
     envelope: Envelope,
     batches: &[Sent],
     deliveries: &[Delivery],
-) -> Result<(EventCheck, Option<&'static str>), Problem> {
+) -> Result<(DeliveryCheck, Option<&'static str>), Problem> {
     let words = words(scenario);
     let words =
         words.map_err(|error| Problem::Unusable(format!("too many rows: {error}").into()))?;
@@ -125,14 +127,14 @@ pub(crate) fn judge(
         in_order(&marks)?;
     }
     if marks.is_empty() {
-        return Ok((EventCheck::NotApplicable, None));
+        return Ok((DeliveryCheck::NotApplicable, None));
     }
     if !marks.iter().any(|mark| mark.is_sent) {
-        return Ok((EventCheck::Counted, None));
+        return Ok((DeliveryCheck::Counted, None));
     }
     let mut deletions = marks.iter().filter(|mark| mark.kind == Kind::Deletions);
     let omits = deletions.clone().next().is_some() && deletions.all(|mark| !mark.is_sent);
-    Ok((EventCheck::Compared, omits.then_some(OMITS_DELETIONS)))
+    Ok((DeliveryCheck::Compared, omits.then_some(OMITS_DELETIONS)))
 }
 
 /// Checks that a kind was sent completely if any of it was attempted.
@@ -290,7 +292,7 @@ mod tests {
     ];
 
     /// Judges a sink that sends these events. One with `!` was not accepted.
-    fn judged(events: Events<'_>) -> Result<(EventCheck, Option<&'static str>), Problem> {
+    fn judged(events: Events<'_>) -> Result<(DeliveryCheck, Option<&'static str>), Problem> {
         let scenario = Scenario::parse("s", SCENARIO).expect("a scenario");
         let world = World::new();
         let view = &scenario.views[0];
@@ -319,12 +321,12 @@ mod tests {
     fn everything_that_a_sink_sends_of_a_kind_must_arrive() {
         assert_eq!(
             judged(ALL).expect("all of it"),
-            (EventCheck::Compared, None)
+            (DeliveryCheck::Compared, None)
         );
         let note = judged([ALL[0], &["pear sixth"], &[]]).expect("no deletions");
-        assert_eq!(note, (EventCheck::Compared, Some(OMITS_DELETIONS)));
+        assert_eq!(note, (DeliveryCheck::Compared, Some(OMITS_DELETIONS)));
         let note = judged([&["cGVhcg=="], &["cGx1bQ=="], &["bGVtb24="]]).expect("in Base64");
-        assert_eq!(note, (EventCheck::Counted, None));
+        assert_eq!(note, (DeliveryCheck::Counted, None));
         judged([&["pear fourth", "plum fifth"], &["pear sixth"], &[]]).expect("two columns");
         judged([&["pear is new", "plum is new"], &["pear is new"], &[]]).expect("only keys");
         let cases: [(Events<'_>, &str); 5] = [

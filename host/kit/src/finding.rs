@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde::{Serialize, Serializer};
 
-use crate::events::EventCheck;
+use crate::events::DeliveryCheck;
 use crate::rules::Rule;
 
 /// A contract violation that a run has found.
@@ -57,16 +57,20 @@ pub struct Test {
     /// Whether the sink has stopped a run for an acceptable reason, which a note gives.
     #[serde(skip)]
     pub was_stopped: bool,
-    /// The most that one of its runs could verify of the sink's events.
+    /// The most that one of its runs could verify of what the sink has delivered.
     #[serde(skip)]
-    pub event_check: EventCheck,
+    pub delivery_check: DeliveryCheck,
 }
 
 impl Test {
-    /// Whether the test has no finding, but could not have noticed a lost event.
+    /// Whether the test has no finding, but could not have noticed a lost event or update.
     #[must_use]
     pub fn is_unverified(&self) -> bool {
-        self.finding.is_none() && !self.was_stopped && self.event_check == EventCheck::Counted
+        let is_blind = matches!(
+            self.delivery_check,
+            DeliveryCheck::Counted | DeliveryCheck::KeysOnly
+        );
+        self.finding.is_none() && !self.was_stopped && is_blind
     }
 
     /// Whether a run has ended without a finding before its scenario did.

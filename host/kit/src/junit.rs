@@ -83,7 +83,7 @@ mod tests {
             notes: Vec::new(),
             finding,
             was_stopped: false,
-            event_check: crate::EventCheck::default(),
+            delivery_check: crate::DeliveryCheck::default(),
         };
         let finding = Finding {
             id: "a@1".into(),

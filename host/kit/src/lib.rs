@@ -43,7 +43,7 @@ mod words;
 pub use attack::{Options, Progress, attack};
 pub use declared::{DeclaredTable, ordinary_value};
 pub use error::Unusable;
-pub use events::EventCheck;
+pub use events::DeliveryCheck;
 pub use fault::{Fault, Point};
 pub use finding::{Finding, Leftover, Test};
 pub use junit::junit;

@@ -75,7 +75,7 @@ impl From<PackedKeys> for Entries {
 }
 
 /// A list of entries that have only the values of their keys, such as [`wrong_row`](crate::wrong_row)s.
-/// It takes 100 to 150 bytes for each, and clones share them.
+/// It takes about 100 bytes for each, and clones share them.
 #[derive(Clone, Debug, Default)]
 pub struct PackedKeys {
     groups: Vec<Arc<KeyGroup>>,
@@ -88,8 +88,9 @@ pub(crate) struct KeyGroup {
     pub(crate) view: String,
     category: String,
     columns: Vec<String>,
-    /// Each is a [`Packed`] in JSON.
-    keys: Vec<Box<str>>,
+    /// Each line is a [`Packed`] in JSON.
+    lines: String,
+    len: usize,
 }
 
 /// An entry's correlation key, its id unless that is the same, its timestamp, whether it is a put, and the
@@ -103,23 +104,27 @@ impl PackedKeys {
         let id = (entry.id != entry.key).then_some(entry.id);
         let is_put = entry.change.op == "put";
         let packed: Packed = (entry.key, id, entry.change.time, is_put, values);
-        let packed = serde_json::json!(packed).to_string().as_str().into();
-        let group = self.groups.iter_mut().find(|group| {
+        let found = self.groups.iter().position(|group| {
             group.sink_id == entry.sink_id
                 && group.view == entry.view
                 && group.category == entry.category
                 && group.columns == columns
         });
-        match group {
-            Some(group) => Arc::make_mut(group).keys.push(packed),
-            None => self.groups.push(Arc::new(KeyGroup {
+        let at = found.unwrap_or_else(|| {
+            self.groups.push(Arc::new(KeyGroup {
                 sink_id: entry.sink_id,
                 view: entry.view,
                 category: entry.category,
                 columns,
-                keys: vec![packed],
-            })),
-        }
+                lines: String::new(),
+                len: 0,
+            }));
+            self.groups.len() - 1
+        });
+        let group = Arc::make_mut(&mut self.groups[at]);
+        group.lines += &serde_json::to_string(&packed).expect("strings and numbers are JSON");
+        group.lines.push('\n');
+        group.len += 1;
     }
 
     /// Unpacks the entries, one at a time.
@@ -129,7 +134,7 @@ impl PackedKeys {
 
     /// Returns the number of keys.
     pub fn len(&self) -> usize {
-        self.groups.iter().map(|group| group.keys.len()).sum()
+        self.groups.iter().map(|group| group.len).sum()
     }
 
     /// Returns whether there is no key.
@@ -158,7 +163,7 @@ impl PackedKeys {
 
 impl KeyGroup {
     fn entries(&self) -> impl Iterator<Item = Entry> {
-        self.keys.iter().map(|packed| {
+        self.lines.lines().map(|packed| {
             let (key, id, time, is_put, values): Packed =
                 serde_json::from_str(packed).expect("`push` has written this JSON");
             let text = self.columns.iter().cloned().zip(values).collect();

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use mz_sink_core::admission;
-use mz_sink_core::checkpoint::{Checkpoint, ViewIdentity};
+use mz_sink_core::checkpoint::{Checkpoint, StoredPause, ViewIdentity};
 use mz_sink_core::other_rows;
 use mz_sink_core::session::SessionError;
 use mz_sink_core::steer::{self, Operator, SteerError, accept_changes};
@@ -165,7 +165,23 @@ async fn update_with(
         accepts_environment,
         decide,
     );
-    steered.await.map_err(|error| match &error {
+    steered.await.map_err(steer_failure)
+}
+
+/// Stores `pause` in the checkpoint, where the workers of other machines find it.
+///
+/// # Errors
+/// Returns an error if the checkpoint cannot be read or written.
+pub async fn store_pause(deployment: &Deployment, pause: StoredPause) -> Result<(), Failure> {
+    let mut source = deployment.source();
+    let mut sink = deployment.sink()?;
+    let session = deployment.session();
+    let stored = mz_sink_driver::store_pause(&mut source, &mut sink, &session, pause, operator);
+    stored.await.map_err(steer_failure)
+}
+
+fn steer_failure(error: SteerFailure) -> Failure {
+    match &error {
         SteerFailure::Session(cause) => session_failure(cause),
         SteerFailure::Steer(SteerError::Refused(cause)) => session_failure(&cause.clone().into()),
         SteerFailure::Steer(SteerError::NeedsAllViews(_)) => {
@@ -176,7 +192,7 @@ async fn update_with(
         }
         SteerFailure::Write(cause) => write_failure(cause),
         _ => Failure::failed("checkpoint", error.message()),
-    })
+    }
 }
 
 /// Returns an explanation, for the operator, of what `resnapshot` does to the target.

@@ -34,7 +34,14 @@ pub async fn find(
     let mut source = deployment.source();
     let mut sink = deployment.unrecorded_sink()?;
     let found = Box::pin(find_row(&mut source, &mut sink, &session, &request)).await;
-    let found = found.map_err(verify::failure)?;
+    let mut found = found.map_err(verify::failure)?;
+    let target = Vec::from_iter(found.facts.target.iter().flat_map(|rows| rows.keys()));
+    if let ([view], [target]) = (&Vec::from_iter(found.facts.view.keys())[..], &target[..])
+        && verify::masked::explains(&deployment.config, &found.form, view, target)
+    {
+        found.listing.is_masked = true;
+        found.facts.target = None;
+    }
 
     let config = deployment.state()?.config();
     let delivered = Delivered::new(&config);

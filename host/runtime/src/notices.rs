@@ -29,6 +29,7 @@ pub fn logger(
     let shares_target = spec.schema.shares_target();
     let mut retries = VecDeque::new();
     let mut suppressed = 0_u32;
+    let mut logged_pause = None;
     let log = move |notice: &Notice| match notice {
         Notice::Retrying { .. } if !may_log_retry(&mut retries, Instant::now()) => suppressed += 1,
         Notice::Resolved { object, id } => tracing::debug!(%sink_id, %object, %id, "found"),
@@ -304,6 +305,14 @@ pub fn logger(
              idle for {}",
             humantime::format_duration(*patience)
         ),
+        Notice::Paused(pause) => {
+            if logged_pause.replace(pause.clone()).as_ref() != Some(pause) {
+                let message = Message::new("paused: an operator paused it in another process")
+                    .advise_with("run {} to continue", [command("resume")]);
+                let reason = pause.reason.as_deref().map(crate::escape::one_line);
+                tracing::info!(%sink_id, reason, message = message.logged());
+            }
+        }
         Notice::TakenByCommand { epoch } => tracing::info!(
             %sink_id,
             epoch,

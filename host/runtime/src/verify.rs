@@ -1,7 +1,7 @@
 //! Compares a deployed sink's target with its views, and repairs rows that differ.
 
 mod cycle;
-mod masked;
+pub(crate) mod masked;
 mod pacing;
 mod record;
 mod repair;
@@ -14,7 +14,6 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use mz_sink_compare::Difference;
 use mz_sink_compare::verification::{MAX_REPAIRS, RepairEffect};
 use mz_sink_config::Config;
 use mz_sink_core::classify::ErrorClass;
@@ -26,7 +25,7 @@ use mz_sink_message::{command, short_command};
 use crate::{Deployment, Failure, dead_letters};
 use pacing::ReadPacer;
 pub(crate) use repair::write_rows;
-pub use repair::{Repaired, repair};
+pub use repair::{Repaired, max_repaired_keys, repair};
 pub use schedule::commented_settings;
 pub(crate) use schedule::{Verifier, checks_at_start, is_enabled};
 use settle::{is_right, lasting_differences, settle_time};
@@ -197,11 +196,7 @@ fn compare_views<'a>(
                     found.frontier,
                 );
             }
-            // Sort the differences, so that the output is deterministic.
-            let differences = &mut found.differences;
-            let rank = |difference: &Difference| (difference.fault, difference.dropped.is_some());
-            differences.sort_unstable_by(|a, b| (rank(a), &a.key).cmp(&(rank(b), &b.key)));
-            differences.truncate(request.max_differences);
+            found.differences.truncate(request.max_differences);
         }
         Ok(verified)
     })

@@ -16,11 +16,12 @@ use mz_sink_runtime::{Failure, Worker};
 use mz_sink_scheduler::Permit;
 use tokio::sync::watch;
 
-use crate::admin;
+use crate::admin::{self, SinkSpec};
 use crate::capacity::{NO_SESSIONS, NO_SLOT, take};
 use crate::desired::{DesiredConfig, DesiredState};
 use crate::env;
 use crate::launcher::Launcher;
+use crate::pause;
 
 /// The restart backoff for workers that have exhausted their own retries.
 const RESTARTS: RetryPolicy = RetryPolicy {
@@ -121,6 +122,7 @@ impl SinkSupervisor {
         while let Some(mut version) = next {
             self.request = self.desired.request();
             if self.request.rests() {
+                self.share_pause(&version.sink).await;
                 self.sessions = None;
                 self.slot = None;
                 self.load_verification(version.sink.clone()).await;
@@ -217,6 +219,32 @@ impl SinkSupervisor {
             };
         }
         self.launcher.resources.versions.forget(&self.launcher.name);
+    }
+
+    /// Copies a new pause to the checkpoint, with the component that the last worker had.
+    async fn share_pause(&self, sink: &TenantSink) {
+        let Launcher {
+            name,
+            resources,
+            record,
+            ..
+        } = &self.launcher;
+        if !record.current_pause().is_some_and(|pause| pause.is_local) {
+            return;
+        }
+        let running = resources.versions.get(name, false).and_then(Result::ok);
+        let (sink, loaded) = running
+            .as_ref()
+            .map_or((sink, None), |(sink, loaded)| (sink, loaded.clone()));
+        let spec = SinkSpec {
+            loaded,
+            accounting: Some(resources.accounting(name, sink)),
+            ..admin::deployed(sink)
+        };
+        tokio::select! {
+            () = pause::share(record, spec, Some(resources.engine.clone())) => {}
+            () = self.desired.superseded() => {}
+        }
     }
 
     /// Shows the result of the last comparison, which a paused sink has no worker to load.

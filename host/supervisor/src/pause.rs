@@ -1,7 +1,10 @@
 //! Stores a sink's pause in its state folder.
 //!
 //! Every process that has the sink reads the file before it starts a worker, and then once a second.
-//! A pause therefore outlasts a restart, and reaches each process that shares the folder.
+//! A pause therefore outlasts a restart, and reaches each process that shares the folder. Other
+//! machines learn of it [through the checkpoint](share).
+
+mod share;
 
 use std::path::Path;
 
@@ -10,6 +13,7 @@ use mz_sink_message::Message;
 use mz_sink_runtime::state::pause_file;
 
 use crate::deploy::remove_optional;
+pub(crate) use share::share;
 
 /// Returns the pause in the file at `path`, unless it has ended. A file without valid content still
 /// pauses the sink, because earlier releases wrote an empty one.
@@ -19,21 +23,31 @@ pub fn read(path: &Path) -> Option<Pause> {
         Err(_) if path.exists() => Vec::new(),
         Err(_) => return None,
     };
-    let pause: Pause = serde_json::from_slice(&content).unwrap_or_default();
+    let mut pause: Pause = serde_json::from_slice(&content).unwrap_or_default();
+    pause.is_local &= pause.stored() != pause_file::shared(path);
     (!pause.has_ended()).then_some(pause)
 }
 
-/// Stores `pause`, or removes the file for `None`.
+/// Stores `pause`.
 ///
 /// # Errors
-/// Returns an error if the file cannot be changed.
-pub fn write(path: &Path, pause: Option<&Pause>) -> Result<(), Message> {
-    let written = match pause {
-        Some(pause) => pause_file::write(path, serde_json::json!(pause).to_string().as_bytes()),
-        None if path.exists() => remove_optional(path),
-        None => Ok(()),
-    };
-    written.map_err(|error| Message::new(format!("{} cannot be written: {error}", path.display())))
+/// Returns an error if the file cannot be written.
+pub fn write(path: &Path, pause: &Pause) -> Result<(), Message> {
+    let content = serde_json::json!(pause).to_string();
+    pause_file::write(path, content.as_bytes()).map_err(|error| unwritable(path, &error))
+}
+
+/// Removes the pause, and ends any pause in the checkpoint that began until `time`.
+///
+/// # Errors
+/// Returns an error if the folder cannot be changed.
+pub fn resume(path: &Path, time: u64) -> Result<(), Message> {
+    let resumed = pause_file::record_resumed(path, time).and_then(|()| remove_optional(path));
+    resumed.map_err(|error| unwritable(path, &error))
+}
+
+fn unwritable(path: &Path, error: &std::io::Error) -> Message {
+    Message::new(format!("{} cannot be written: {error}", path.display()))
 }
 
 #[cfg(test)]
@@ -48,7 +62,7 @@ mod tests {
         std::fs::write(&path, "").unwrap();
         assert_eq!(read(&path), Some(Pause::default()));
         assert_eq!(read(&path.join("below-a-file")), None);
-        write(&path, Some(&Pause::new(Some("over"), Some(1)))).unwrap();
+        write(&path, &Pause::new(Some("over"), Some(1))).unwrap();
         assert_eq!(read(&path), None);
     }
 }

@@ -12,6 +12,7 @@ use tokio::sync::watch;
 
 use crate::admin::{self, SinkOperations, SinkSpec};
 use crate::admin_server::AdminServer;
+use crate::pause;
 
 /// The tenant of the one sink.
 pub(crate) const TENANT: &str = "run";
@@ -49,6 +50,15 @@ pub async fn run_single(
     loop {
         let request = *requests.borrow_and_update();
         if request.rests() {
+            let sink = SinkSpec {
+                loaded: loaded.clone(),
+                ..spec(component, &config)
+            };
+            tokio::select! {
+                () = pause::share(&record, sink, None) => {}
+                _ = requests.changed() => continue,
+                _ = shutdown.wait_for(|is_asked| *is_asked) => return Ok(()),
+            }
             record.is(Activity::Paused);
             if let Some(pause) = record.current_pause() {
                 if is_once {
@@ -121,16 +131,20 @@ async fn prepare(
 fn operations(component: &ComponentPlace, config: &Config, record: &Arc<Record>) -> SinkOperations {
     let fleet = Fleet::default();
     let operations = SinkOperations::new(fleet.clone(), None);
-    let deployed = SinkSpec {
+    let deployed = spec(component, config);
+    // The record must be in the fleet first, so that it gets the stored pause.
+    fleet.add(record.clone());
+    operations.set([(record.name.clone(), Some(deployed))].into_iter());
+    operations
+}
+
+fn spec(component: &ComponentPlace, config: &Config) -> SinkSpec {
+    SinkSpec {
         component: component.clone(),
         config: config.clone(),
         loaded: None,
         accounting: None,
         pause_file: Some(pause_file::path(config)),
         is_pause_declared: false,
-    };
-    // The record must be in the fleet first, so that it gets the stored pause.
-    fleet.add(record.clone());
-    operations.set([(record.name.clone(), Some(deployed))].into_iter());
-    operations
+    }
 }

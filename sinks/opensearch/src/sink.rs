@@ -8,7 +8,7 @@ use mz_sink_guest::convergent::{
 };
 use mz_sink_guest::embeddings::{check_service, check_transforms, lost_source};
 use mz_sink_guest::row_loss::Tallied;
-use mz_sink_guest::wording::{log_failure, report_finding};
+use mz_sink_guest::wording::{log_failure, report_finding, report_rejected_null_keys};
 use mz_sink_guest::{
     Batch, Clock, Context, Description, Diagnose, Error, Failure, Guarantee, Http, Info, Level,
     Log, Sink, StoredView,
@@ -113,6 +113,7 @@ impl<H: Http + Clock + Log> Sink for OpenSearch<H> {
         let client = Client::new(host, &context.config);
         add_vector_fields(&client, &mut context.config)?;
         let views = context.views.clone();
+        report_rejected_null_keys(client.host(), &views);
         let (mut sink, stored) = Self::open_client(client, context, &index)?;
         sink.lost_source = lost_source(&sink.config.transforms, &views, stored.as_deref());
         Ok((sink, stored))

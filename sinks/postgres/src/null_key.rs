@@ -179,9 +179,13 @@ fn of_users_key(table: &Table, view: &View, found: &Relation) -> Option<String> 
     let nullable = (table.key.iter())
         .filter(|at| view.columns[**at].nullable)
         .map(|at| drop_not_null(&table.columns[*at].sql));
+    let condition = match primary_key {
+        Some(_) => "if no foreign key or publication needs the primary key",
+        None => "instead of adding a primary key",
+    };
     Some(format!(
         "the sink does not change constraints that are yours. Either {IN_VIEW}, or on PostgreSQL 15 \
-         and later, if no foreign key or publication needs the primary key, run ALTER TABLE {} {}",
+         and later, {condition}, run ALTER TABLE {} {}",
         table.sql,
         Vec::from_iter(drop.into_iter().chain(add).chain(nullable)).join(", ")
     ))

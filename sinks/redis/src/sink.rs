@@ -2,6 +2,7 @@
 
 use mz_sink_guest::convergent::digest;
 use mz_sink_guest::redis::Redis;
+use mz_sink_guest::wording::report_rejected_null_keys;
 use mz_sink_guest::{
     Batch, Context, Description, Diagnose, Error, Guarantee, Level, Log, Op, Result, Retire, Sink,
     StoredView,
@@ -32,6 +33,7 @@ impl<H: Redis + Log> Sink for RedisSink<H> {
 
     fn open(host: H, context: Context<Settings>) -> Result<(Self, Option<String>)> {
         let settings = context.config;
+        report_rejected_null_keys(&host, &context.views);
         let layouts = layout::layouts(&host, &settings, context.views)?;
         let mut rules = Vec::new();
         for layout in &layouts {

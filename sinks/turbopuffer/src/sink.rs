@@ -7,6 +7,7 @@ use mz_sink_guest::convergent::{
     self, CleanupState, Commit, Control, Names, Place, Stored, Target, Unsent,
 };
 use mz_sink_guest::embeddings::lost_source;
+use mz_sink_guest::wording::report_rejected_null_keys;
 use mz_sink_guest::{
     Batch, Clock, Context, Description, Error, Guarantee, Http, Info, Level, Log, Sink, StoredView,
 };
@@ -88,6 +89,7 @@ impl<H: Http + Clock + Log> Sink for Turbopuffer<H> {
         let client = Client::new(host, &config)?;
         let mut findings = Findings::default();
         config.warn_of_unknown_options(client.host());
+        report_rejected_null_keys(client.host(), &views);
         // Settings are checked before the first request. The control document then decides the type of a
         // `numeric`, and a string allows all settings that a float allows.
         let tables = schema::tables(&config, &views, AttributeType::String, &mut findings);

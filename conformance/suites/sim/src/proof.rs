@@ -77,7 +77,12 @@ pub(crate) async fn verify(sim: Shared, target: TargetId) -> Result<Counts, Veri
     starting.ended(&sim);
     let mut counts = Counts::default();
     for view in verified? {
-        let mut wrong: Vec<_> = view.differences.iter().map(|d| &d.key).collect();
+        let mut wrong: Vec<_> = view
+            .differences
+            .with_values()
+            .iter()
+            .map(|d| &d.key)
+            .collect();
         wrong.sort_unstable();
         let wrong: Vec<_> = wrong.into_iter().map(|key| view.form.key(key)).collect();
         let name = &view.view.name;

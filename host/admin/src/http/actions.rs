@@ -223,7 +223,7 @@ pub(super) async fn resume(action: Action) -> Answer {
 pub(super) async fn restart(action: Action) -> Answer {
     let sink = action.sink.clone();
     let work = async move {
-        if sink.wish().is_paused {
+        if sink.current_pause().is_some() {
             let text = Message::new("the sink is paused").advise("resume it instead");
             return Err(Problem::conflict("paused", text).into());
         }

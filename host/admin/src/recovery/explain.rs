@@ -71,11 +71,26 @@ pub struct Explanation {
 
 impl Explanation {
     /// Explains a row. Each of its `letters` comes with whether it is superseded.
-    pub fn new(found: &FoundRow, letters: &[(Entry, bool)], shares_target: bool) -> Self {
+    pub fn new(
+        found: &FoundRow,
+        letters: &[(Entry, bool)],
+        shares_target: bool,
+        is_paused: bool,
+    ) -> Self {
         let open = letters.iter().filter(|(_, is_superseded)| !is_superseded);
         let open = (open.map(|(letter, _)| letter)).max_by_key(|letter| letter.change.time);
         let verdict = found.facts.verdict(open.map(|letter| letter.change.time));
-        let parts = message(verdict, found, open, shares_target);
+        let mut parts = message(verdict, found, open, shares_target);
+        let awaits_commit = matches!(
+            verdict,
+            RowVerdict::Pending(_) | RowVerdict::NotLoaded | RowVerdict::Undetermined
+        );
+        if is_paused && awaits_commit {
+            parts = (parts.without_remedy().append(", and the sink is paused")).advise_with(
+                "{} shows why, and {} continues it",
+                ["status", "resume"].map(command),
+            );
+        }
         let (summary, help) = parts.problem_and_remedy(&Audience::default());
         let view_rows = found.view_rows.iter().map(|(values, count)| CountedRow {
             values: values.clone(),
@@ -239,7 +254,13 @@ fn resend(found: &FoundRow) -> Part {
 fn unknown(verdict: RowVerdict, found: &FoundRow, shares_target: bool) -> Vec<String> {
     let mut unknown = Vec::new();
     let facts = &found.facts;
-    if facts.target.is_none() && facts.commit != CommitState::NotLoaded {
+    if found.listing.is_masked {
+        unknown.push(
+            "the target's row, because it contains the value of a secret, which the host masks. Its \
+             other columns are equal"
+                .into(),
+        );
+    } else if facts.target.is_none() && facts.commit != CommitState::NotLoaded {
         unknown.push(
             "what the receiver has, because the sink cannot read it back. The sink's settings may \
              also omit a row, and a discarded dead letter leaves no trace"

@@ -96,7 +96,7 @@ impl ViewReport {
             triggers: form.suspected_triggers(counts).to_vec(),
             not_compared: form.left_out().iter().map(ToString::to_string).collect(),
             differences: differences
-                .map(|difference| RowDifference::new(form, difference, with_values))
+                .map(|difference| RowDifference::new(form, &difference, with_values))
                 .collect(),
             has_more: verified.differences.len() > show,
         }
@@ -107,7 +107,7 @@ impl RowDifference {
     fn new(form: &Form, difference: &Difference, with_values: bool) -> Self {
         let [view, target] = [&difference.view, &difference.target]
             .map(|values| values.as_ref().map(|values| form.rest(values)));
-        let has_values = difference.dropped.is_none();
+        let has_values = difference.has_values;
         let differing = match (&difference.view, &difference.target) {
             (Some(view), Some(target)) if has_values => form.differing(view, target),
             _ => Vec::new(),

@@ -18,8 +18,9 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use mz_sink_core::dead_letter::{Entry, KEY_VIOLATION};
 use mz_sink_core::delivery::AWAITS_RECORD;
 
-use super::{KeyComparison, digest};
+use super::KeyComparison;
 use crate::Form;
+use crate::differences::digest;
 
 /// The rejected changes of one view.
 #[derive(Debug)]

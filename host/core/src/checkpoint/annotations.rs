@@ -1,5 +1,5 @@
 //! Annotations: the checkpoint's record of its owner, environment, component, settings, accepted
-//! changes, ledger and gaps.
+//! changes, ledger, gaps and pause.
 //!
 //! Annotations are stored in the [nonce](super::Nonce), because every release refuses a checkpoint
 //! with an unknown field, but ignores an unknown annotation.
@@ -9,12 +9,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::Checkpoint;
 use super::binding::{Binding, Routing};
 use super::component::Component;
 use super::digest::{Digests, digest};
 use super::settings::{FULL_NAME, StoredSettings, changed};
 use super::target::ClaimedTarget;
+use super::{Checkpoint, StoredPause};
 use crate::catalog::CatalogError;
 use crate::owner::Owner;
 use crate::typed;
@@ -113,6 +113,9 @@ pub struct Annotations {
     /// The most recent gap in the delivered history, which the `status` command shows.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) gap: Option<Gap>,
+    /// An operator's pause, until a worker claims the sink.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) pause: Option<StoredPause>,
 }
 
 /// A range of timestamps for which the sink did not receive the individual changes.
@@ -146,6 +149,7 @@ impl Annotations {
     /// Returns the annotations for a worker's next checkpoint, which lists `views`.
     pub(crate) fn next(&self, settings: &StoredSettings, views: &[ViewIdentity]) -> Self {
         let mut next = self.clone();
+        next.pause = None;
         let is_listed = |name: &String| views.iter().any(|view| view.name == *name);
         let awaiting = views.iter().filter(|view| view.needs_snapshot);
         let awaits_snapshot = |name: &String| awaiting.clone().any(|view| view.name == *name);

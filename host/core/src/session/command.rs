@@ -8,6 +8,7 @@ use super::SessionError;
 use crate::batch::{BatchInfo, SinkError};
 use crate::budget::Demand;
 use crate::catalog::{Change, Frontiers, LookUpResult, Names, ObjectName, Table};
+use crate::checkpoint::StoredPause;
 use crate::chunk::Chunk;
 use crate::duplicates::ResolvedViolations;
 use crate::hold::HoldTarget;
@@ -500,6 +501,8 @@ pub enum Notice {
         /// How long the other worker must go without a commit before this worker takes over.
         patience: Duration,
     },
+    /// The checkpoint has a pause, so the worker waits. This is repeated for each read of the checkpoint.
+    Paused(StoredPause),
     /// An operator command, such as `resnapshot`, has claimed the sink. The worker resumes when the
     /// command has finished.
     TakenByCommand {

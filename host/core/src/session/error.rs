@@ -156,6 +156,8 @@ pub enum SessionError {
     Ledger(Message),
     /// An event sink has no checkpoint, although its ledger shows that it has sent events.
     CheckpointMissing,
+    /// A run-once session has found a pause in the checkpoint.
+    Paused(crate::checkpoint::StoredPause),
     /// The ledger at the given location belongs to another sink.
     ForeignState(String),
     /// The command's flags select other rows or another destination than the checkpoint records.
@@ -252,6 +254,7 @@ impl SessionError {
             Self::CheckpointLost | Self::CheckpointMissing => "checkpoint-lost",
             Self::NoLedger { .. } => "history-lost",
             Self::Ledger(_) => "ledger",
+            Self::Paused(_) => "paused",
             Self::ForeignState(_) => "foreign-state",
             Self::OtherRows(_) => "other-rows",
             Self::CommandLineChanged { .. } | Self::UrlQueryChanged { .. } => "receiver-changed",

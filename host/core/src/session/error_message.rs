@@ -261,6 +261,7 @@ impl SessionError {
                 )
             }
             Self::OtherRows(message) => Message::clone(message),
+            Self::Paused(pause) => pause.refusal(),
             Self::CheckpointMissing => Message::new(
                 "this sink has no checkpoint, but its ledger shows that it has sent events before. \
                  Starting from scratch would repeat every row and miss the deletes",

@@ -326,6 +326,15 @@ impl Session {
                 self.writer.open(&mut self.cx);
                 return Ok(());
             }
+            if let Some(pause) = &found.annotations().pause
+                && pause.lasts(self.writer.pause_clock)
+            {
+                if self.reader.context.is_once {
+                    return Err(SessionError::Paused(pause.clone()));
+                }
+                self.writer.wait_for_resume(pause.clone(), &mut self.cx);
+                return Ok(());
+            }
             if self.writer.stands_by(found, &mut self.cx) {
                 return Ok(());
             }

@@ -92,6 +92,11 @@ impl Session {
         self.reader.environment()
     }
 
+    /// Sets the times by which the next opened checkpoint's pause is judged.
+    pub fn set_pause_clock(&mut self, clock: crate::checkpoint::PauseClock) {
+        self.writer.pause_clock = clock;
+    }
+
     /// Records the Materialize [release](crate::spelling::release) that a new connection reported.
     pub fn set_release(&mut self, release: Option<u32>) {
         self.reader.release = release.or(self.reader.release);

@@ -175,6 +175,7 @@ pub(super) struct Writer {
     has_abandoned: bool,
     /// Whether an operator command has claimed the sink since this worker's last claim.
     follows_command: bool,
+    pub(super) pause_clock: crate::checkpoint::PauseClock,
     /// When maintenance last ended.
     last_maintenance: Option<Now>,
     done_segments: Vec<Segment>,
@@ -215,6 +216,7 @@ impl Writer {
             has_committed: false,
             has_abandoned: false,
             follows_command: false,
+            pause_clock: Default::default(),
             last_maintenance: None,
             done_segments: Vec::new(),
             outage_limit: Duration::ZERO,

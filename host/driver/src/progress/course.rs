@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use mz_sink_compare::verification::Verification;
 use mz_sink_core::catalog::ResolvedObject;
+use mz_sink_core::checkpoint::StoredPause;
 use mz_sink_core::ledger::Gap;
 use mz_sink_core::release::Start;
 use mz_sink_core::session::{Notice, SessionError};
@@ -78,6 +79,9 @@ pub(super) struct ProgressState {
     /// not an automatic restart.
     pub(super) follows_permanent_error: Option<bool>,
     pub(super) has_checkpoint: bool,
+    /// The last pause that a worker has found in the checkpoint.
+    pub(super) stored_pause: Option<StoredPause>,
+    pub(super) resumed_at: u64,
     /// Whether the last worker stopped because history was lost, and no later worker has recovered
     /// yet.
     pub(super) is_history_lost: bool,
@@ -178,6 +182,13 @@ impl ProgressState {
                 self.retry_at = None;
                 self.standby_interval = *patience;
                 self.is_history_lost = false;
+            }
+            Notice::Paused(pause) => {
+                self.set_activity(Activity::Paused, now);
+                self.stored_pause = Some(pause.clone());
+                self.failures = 0;
+                self.failing_since = None;
+                self.retry_at = None;
             }
             Notice::Claimed { epoch, .. } => {
                 self.set_activity(Activity::Starting, now);

@@ -5,6 +5,7 @@ mod course;
 mod events;
 mod health;
 mod loading;
+mod pause;
 mod queue;
 mod restart;
 mod staleness;

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use mz_sink_core::catalog::ResolvedObject;
+use mz_sink_core::checkpoint::PauseClock;
 use mz_sink_core::recovery::SinkSpec;
 use mz_sink_core::session::context::{PriorRun, RunContext};
 
@@ -38,6 +39,8 @@ pub struct Services {
     pub prior: Option<PriorRun>,
     /// The objects of the views, if the process has just looked them up.
     pub prefetched: Vec<ResolvedObject>,
+    /// Returns the times that end a pause in the checkpoint. If `None`, every such pause lasts.
+    pub pause_clock: Option<Box<dyn Fn() -> PauseClock + Send + Sync>>,
 }
 
 impl Services {

@@ -23,7 +23,7 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use mz_sink_compare::verification::MAX_REPAIRS;
-use mz_sink_compare::{Counts, Difference, Form, PageError, Rejections};
+use mz_sink_compare::{Counts, Differences, Form, PageError, Rejections};
 use mz_sink_core::checkpoint::Checkpoint;
 use mz_sink_core::dead_letter::Entry;
 use mz_sink_core::session::{SessionConfig, SessionError};
@@ -95,8 +95,8 @@ pub struct VerifyLimits {
     /// The share of the memory budget for the comparison's snapshots. They wait in the same queue
     /// as the snapshots of workers.
     pub budget: Option<BudgetShare>,
-    /// The number of differences of each fault that must keep their values. The others may
-    /// [drop](Difference::drop_values) them, so that wide rows use little memory. `None` keeps all.
+    /// The number of differences of each fault that must keep their values. The others lose
+    /// them, so that wide rows use little memory. `None` keeps all.
     pub max_values: Option<usize>,
     /// Whether the worker has stopped, so that waiting for its next commit is pointless.
     pub is_worker_stopped: bool,
@@ -131,8 +131,8 @@ pub struct Verified {
     pub frontier: Frontier,
     /// How many rows were equal, and how many differed in each way.
     pub counts: Counts,
-    /// Up to [`VerifyOptions::differences`] differences, in no particular order.
-    pub differences: Vec<Difference>,
+    /// Up to [`VerifyOptions::differences`] differences.
+    pub differences: Differences,
     /// Decodes the rows in `differences`, and lists the columns that were not compared.
     pub form: Form,
 }
@@ -442,7 +442,7 @@ async fn compare_view<S: Source>(
     let listing = Listing {
         other_rows: has_other_rows.then_some(&other_rows),
         max_differences: options.differences.max(min_listed),
-        max_values: limits.max_values,
+        max_values: limits.max_values.unwrap_or(usize::MAX),
         merges_duplicates: envelope != config.envelope,
     };
     let (mut counts, mut differences) = crate::disk::blocking(|| {

@@ -1,14 +1,14 @@
 //! Hash-partitions the rows of each side (the view and the target) by key, so that one pair of
 //! parts fits into memory and can be compared on its own.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{HashMap, HashSet};
 use std::hash::BuildHasher;
 use std::io::{self, BufWriter, Read, Seek, Write};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use foldhash::quality::RandomState;
-use mz_sink_compare::{Change, Comparison, Counts, Difference, Rejections, Row};
+use mz_sink_compare::{Change, Comparison, Counts, Differences, Rejections, Row};
 use mz_sink_core::types::{Frontier, Timestamp};
 use tempfile::SpooledTempFile;
 
@@ -99,7 +99,7 @@ pub(super) struct Expired {
 pub(super) struct Listing<'a> {
     pub(super) max_differences: usize,
     /// See [`VerifyLimits::max_values`](super::VerifyLimits::max_values).
-    pub(super) max_values: Option<usize>,
+    pub(super) max_values: usize,
     /// Whether the target is expected to hold any one of a duplicated key's rows, instead of all of
     /// them.
     pub(super) merges_duplicates: bool,
@@ -269,7 +269,7 @@ pub(super) fn compare(
     rejected: &Rejections,
     expired: &Expired,
     listing: Listing<'_>,
-) -> io::Result<(Counts, Vec<Difference>)> {
+) -> io::Result<(Counts, Differences)> {
     let halves = (of_view.split_off(), of_target.split_off());
     std::thread::scope(|scope| {
         let other = scope
@@ -280,7 +280,7 @@ pub(super) fn compare(
             .join()
             .unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
         counts.add(other.0);
-        differences.extend(other.1);
+        differences.append(other.1);
         differences.truncate(listing.max_differences);
         Ok((counts, differences))
     })
@@ -293,7 +293,7 @@ fn compare_serially(
     rejected: &Rejections,
     expired: &Expired,
     listing: Listing<'_>,
-) -> io::Result<(Counts, Vec<Difference>)> {
+) -> io::Result<(Counts, Differences)> {
     let Parts {
         files,
         memory,
@@ -302,8 +302,7 @@ fn compare_serially(
         depth,
     } = of_view;
     let mut counts = Counts::default();
-    let mut differences = Vec::new();
-    let mut with_values = Vec::new();
+    let mut differences = Differences::new(listing.max_values);
 
     let pairs: Vec<_> = files.into_iter().zip(of_target.files).collect();
     for (view, target) in pairs {
@@ -323,14 +322,17 @@ fn compare_serially(
         };
 
         let size = (view.bytes + target.bytes) * OVERHEAD;
-        let (part_counts, found) = if size > memory as u64 && depth < MAX_DEPTH {
+        if size > memory as u64 && depth < MAX_DEPTH {
             let parts = (2 * size).div_ceil(memory.max(1) as u64).min(PARTS as u64) as usize;
             let deeper = || Parts::at_depth(depth + 1, parts, memory, &folder, &sample);
             let mut of_view = deeper();
             let mut of_target = deeper();
             read(view, |record| of_view.put(record))?;
             read(target, |record| of_target.put(record))?;
-            compare_serially(of_view, of_target, end, rejected, expired, left)?
+            let (part_counts, found) =
+                compare_serially(of_view, of_target, end, rejected, expired, left)?;
+            counts.add(part_counts);
+            differences.append(found);
         } else {
             let mut comparison = Comparison::default();
             let mut take = |Record { key, rest, kind }: Record<'_>| {
@@ -360,37 +362,12 @@ fn compare_serially(
             if expired.by_ms > 0 {
                 expired.rows.fetch_add(comparison.expired(), Relaxed);
             }
-            comparison.finish_with(rejected, left.max_differences)
-        };
-        counts.add(part_counts);
-        let first_new = differences.len();
-        differences.extend(found);
-        if let Some(max) = listing
-            .max_values
-            .filter(|max| *max < listing.max_differences)
-        {
-            with_values.extend(first_new..differences.len());
-            limit_values(&mut differences, &mut with_values, max);
+            let (part_counts, found) = comparison.finish_with(rejected, left.max_differences);
+            counts.add(part_counts);
+            differences.add(found);
         }
     }
     Ok((counts, differences))
-}
-
-/// Leaves their values only to the first `max` keys of each fault. `candidates` has the indexes of the
-/// differences that may still have values, before and after the call.
-fn limit_values(differences: &mut [Difference], candidates: &mut Vec<usize>, max: usize) {
-    candidates.retain(|at| differences[*at].dropped.is_none());
-    candidates.sort_by_key(|at| (differences[*at].fault, &differences[*at].key));
-    let mut kept = BTreeMap::new();
-    candidates.retain(|at| {
-        let difference = &mut differences[*at];
-        let count = kept.entry(difference.fault).or_insert(0);
-        *count += 1;
-        if *count > max {
-            difference.drop_values();
-        }
-        *count <= max
-    });
 }
 
 /// Flushes a part, and rewinds it for reading.
@@ -459,17 +436,18 @@ mod tests {
             };
             let all = Listing {
                 max_differences: usize::MAX,
-                max_values: None,
+                max_values: usize::MAX,
                 merges_duplicates: false,
                 other_rows: None,
             };
-            let mut actual = compare(of_view, of_target, 1, &rejected, &expired, all)?;
+            let actual = compare(of_view, of_target, 1, &rejected, &expired, all)?;
             let mut expected = model.finish_with(&rejected, usize::MAX);
-            for (_, differences) in [&mut actual, &mut expected] {
-                differences.sort_by(|a, b| a.key.cmp(&b.key));
-            }
+            (expected.1).sort_by(|a, b| (a.fault, &a.key).cmp(&(b.fault, &b.key)));
             assert_eq!(actual.0, expected.0);
-            assert!(actual.1 == expected.1, "the differences are not the same");
+            assert!(
+                actual.1.with_values() == expected.1,
+                "the differences are not the same"
+            );
         }
         Ok(())
     }

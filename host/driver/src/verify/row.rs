@@ -82,6 +82,8 @@ pub struct TargetListing {
     pub rows: u64,
     /// Whether the target drops rows by itself.
     pub may_expire: bool,
+    /// Whether the target's row was dropped from the facts, because the host has masked a secret in it.
+    pub is_masked: bool,
 }
 
 /// Finds the rows with the requested key.
@@ -113,7 +115,11 @@ async fn attempt(
     let views = (opened.as_ref()).map_or(&inspection.views, |opened| &opened.views);
     let index = choose_view(views, request.view.as_deref()).map_err(VerifyFailure::Request)?;
     let found = &inspection.objects[index];
-    let (view, key) = keyed_view(&views[index], request).map_err(VerifyFailure::Request)?;
+    let mut relation = Relation::new(&found.object, &views[index], &with_diffs(config));
+    let mut key = request.key.clone();
+    key.extend(destination(source, found, &views[index], relation.clone(), request).await?);
+    let keyed = keyed_view(&views[index], &key, request.has_key);
+    let (view, key) = keyed.map_err(VerifyFailure::Request)?;
     let checkpoint = opened.as_ref().map(|opened| &opened.found);
     let loaded = checkpoint.filter(|checkpoint| {
         let mut recorded = checkpoint.views.iter();
@@ -138,15 +144,9 @@ async fn attempt(
         }
     }
 
-    let mut relation = Relation::new(&found.object, &views[index], &with_diffs(config));
-    let columns = Vec::from_iter(key.keys().cloned());
-    let filter = statements::has_key(&columns, &[key.values().cloned().collect()]);
-    relation.filter = Some(filter);
+    relation.filter = Some(has_values(&key));
     let read = read_view(source, found, &view, relation, frontier).await;
-    let (changes, commit) = read.map_err(|failure| match &failure {
-        VerifyFailure::Session(error) => refusal(error).map_or(failure, VerifyFailure::Request),
-        _ => failure,
-    })?;
+    let (changes, commit) = read.map_err(blame_request)?;
     let mut counts = BTreeMap::<Texts, (Row, i64)>::new();
     for change in &changes {
         let entry = counts.entry(texts(&view, change, 0));
@@ -177,11 +177,65 @@ async fn attempt(
     })
 }
 
-/// Returns `view` with the requested columns as its key, and their values as the host prints them.
-fn keyed_view(view: &View, request: &RowRequest) -> Result<(View, Texts), Message> {
-    let mut columns = Vec::from_iter(request.key.keys().cloned());
-    let is_key = |name: &String| request.key.contains_key(name);
-    if request.has_key {
+/// Returns the condition that a row has `values`.
+fn has_values(values: &Texts) -> String {
+    let columns = Vec::from_iter(values.keys().cloned());
+    statements::has_key(&columns, &[values.values().cloned().collect()])
+}
+
+/// Replaces an error of Materialize that the requested values have caused, because it could quote them.
+fn blame_request(failure: VerifyFailure) -> VerifyFailure {
+    match &failure {
+        VerifyFailure::Session(error) => refusal(error).map_or(failure, VerifyFailure::Request),
+        _ => failure,
+    }
+}
+
+/// Returns the values of the columns that choose the row's destination, if the request has only the
+/// view's own key.
+async fn destination(
+    source: &mut impl Source,
+    found: &ResolvedObject,
+    view: &View,
+    mut relation: Relation,
+    request: &RowRequest,
+) -> Result<Texts, VerifyFailure> {
+    let own = view.own_key_names();
+    let has_own_key =
+        own.len() == request.key.len() && own.iter().all(|name| request.key.contains_key(name));
+    if view.joined == 0 || !request.has_key || !has_own_key {
+        return Ok(Texts::new());
+    }
+    let (_, key) = keyed_view(view, &request.key, false).map_err(VerifyFailure::Request)?;
+    relation.filter = Some(has_values(&key));
+    let read = read_view(source, found, view, relation, None).await;
+    run(source, "ROLLBACK").await?;
+    let joined = view.key_names().split_off(own.len());
+    let mut counts = BTreeMap::<Texts, i64>::new();
+    for change in read.map_err(blame_request)?.0 {
+        let mut values = texts(view, &change, 0);
+        values.retain(|name, _| joined.contains(name));
+        *counts.entry(values).or_default() += diff(&change);
+    }
+    counts.retain(|_, count| *count > 0);
+    let problem = match counts.pop_first() {
+        Some((values, _)) if counts.is_empty() => return Ok(values),
+        Some(_) => "the key is duplicated, and its rows have different destinations",
+        None => "the row is not in the view, so its destination is unknown",
+    };
+    let remedy = format!(
+        "to look in one destination, also pass --row for {}",
+        names::quoted(&joined)
+    );
+    Err(VerifyFailure::Request(Message::new(problem).advise(remedy)))
+}
+
+/// Returns `view` with the columns of `values` as its key, and the values as the host prints them. With
+/// `has_key`, those must be the columns of its key.
+fn keyed_view(view: &View, values: &Texts, has_key: bool) -> Result<(View, Texts), Message> {
+    let mut columns = Vec::from_iter(values.keys().cloned());
+    let is_key = |name: &String| values.contains_key(name);
+    if has_key {
         let key = view.key_names();
         if key.len() != columns.len() || !key.iter().all(is_key) {
             let problem = format!("the key of {} is {}", view.name, names::quoted(&key));
@@ -195,7 +249,7 @@ fn keyed_view(view: &View, request: &RowRequest) -> Result<(View, Texts), Messag
         Message::new(format!("the columns of {} are {known}", view.name))
             .advise("pass --row COLUMN=VALUE for some of them")
     })?;
-    let key = canonical_key(&keyed, &request.key).ok_or_else(|| {
+    let key = canonical_key(&keyed, values).ok_or_else(|| {
         Message::new("a value of --row does not have the type of its column")
             .advise("write it as Materialize prints it")
     })?;

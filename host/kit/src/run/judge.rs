@@ -13,7 +13,7 @@ use mz_sink_message::{Message, Part, fill};
 use mz_sink_sandbox::Hazard;
 
 use super::{Problem, Run, Target, When};
-use crate::events::{self, EventCheck};
+use crate::events::{self, DeliveryCheck};
 use crate::materialize::Move;
 use crate::problem::Diagnosis;
 use crate::record::Log;
@@ -74,6 +74,8 @@ impl<T: Target> Run<'_, T> {
             )));
         }
         rows(&verified, when, &self.record.log())?;
+        let checks = verified.iter().map(compared_values);
+        self.delivery_check = checks.fold(self.delivery_check, Ord::max);
         if when == When::AtEnd && !self.target.declared_tables().is_empty() {
             self.notes
                 .extend(verified.iter().filter_map(uncompared_columns));
@@ -101,7 +103,7 @@ impl<T: Target> Run<'_, T> {
         let envelope = self.target.facts().envelope;
         let (check, note) = events::judge(self.scenario, envelope, &batches, &deliveries)?;
         let is_declared = !self.target.declared_tables().is_empty();
-        if check == EventCheck::Counted
+        if check == DeliveryCheck::Counted
             && is_declared
             && self.record.warning(Hazard::RequestFailed).is_some()
         {
@@ -111,8 +113,8 @@ impl<T: Target> Run<'_, T> {
         }
         // Declared columns and their samples can leave every scenario without a recognisable value.
         let has_changes = batches.iter().any(|batch| !batch.moves.is_empty());
-        self.event_check = if is_declared && has_changes {
-            check.max(EventCheck::Counted)
+        self.delivery_check = if is_declared && has_changes {
+            check.max(DeliveryCheck::Counted)
         } else {
             check
         };
@@ -316,6 +318,18 @@ fn unreadable() -> Problem {
     )
 }
 
+/// Returns whether a comparison could have noticed a wrong value.
+fn compared_values(verified: &Verified) -> DeliveryCheck {
+    let values = verified.view.columns.len() - verified.view.key.len();
+    if verified.counts.equal == 0 || values == 0 {
+        DeliveryCheck::NotApplicable
+    } else if verified.form.left_out().len() >= values {
+        DeliveryCheck::KeysOnly
+    } else {
+        DeliveryCheck::Compared
+    }
+}
+
 /// A sink that renames columns would otherwise pass without a check of their values.
 fn uncompared_columns(verified: &Verified) -> Option<String> {
     let names = mz_sink_message::names::quoted(verified.form.left_out());
@@ -336,7 +350,7 @@ fn rows(verified: &[Verified], when: When, log: &Log) -> Result<(), Problem> {
         missing += view.counts.missing;
         extra += view.counts.extra;
         different += view.counts.different;
-        let of_view = view.differences.iter();
+        let of_view = view.differences.with_values().iter();
         lines.extend(of_view.map(|difference| line(&view.view.name, &view.form, difference)));
     }
     if missing + extra + different == 0 {
@@ -433,7 +447,7 @@ mod tests {
             fault: Fault::Different,
             view: Some(rows[0].rest.clone()),
             target: Some(rows[1].rest.clone()),
-            dropped: None,
+            has_values: true,
         };
         assert_eq!(
             line("v", &form, &difference),

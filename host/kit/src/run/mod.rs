@@ -28,7 +28,7 @@ use mz_sink_driver::{Checkpointed, Keeper, LeaseTerms};
 use mz_sink_message::plural::counted;
 
 use crate::activity::LONGEST_CALL;
-use crate::events::{EventCheck, Sent};
+use crate::events::{DeliveryCheck, Sent};
 use crate::keep::{HostCheckpoint, HostLetters};
 use crate::materialize::World;
 use crate::problem::{Problem, When};
@@ -83,7 +83,7 @@ struct Run<'a, T: Target> {
     batches: Vec<Sent>,
     /// The number of deliveries before the frozen workers resumed.
     delivered: usize,
-    event_check: EventCheck,
+    delivery_check: DeliveryCheck,
     notes: Vec<String>,
     /// Without faults, the target is checked after each batch. With faults, late requests may be in
     /// flight, so that check is skipped.
@@ -156,7 +156,7 @@ impl<'a, T: Target> Run<'a, T> {
             anew: Vec::new(),
             batches: Vec::new(),
             delivered: 0,
-            event_check: EventCheck::default(),
+            delivery_check: DeliveryCheck::default(),
             notes: Vec::new(),
             has_no_faults,
             is_claimed: false,

@@ -8,7 +8,7 @@ use mz_sink_core::types::Guarantee;
 use mz_sink_sandbox::Hazard;
 
 use super::Run;
-use crate::events::EventCheck;
+use crate::events::DeliveryCheck;
 use crate::fault::{Fault, Point};
 use crate::finding::Leftover;
 use crate::problem::{Diagnosis, Problem, diagnose};
@@ -39,7 +39,7 @@ pub(crate) struct Played {
     pub(crate) caveats: Vec<&'static str>,
     /// Whether the sink has stopped the run for an acceptable reason.
     pub(crate) was_stopped: bool,
-    pub(crate) event_check: EventCheck,
+    pub(crate) delivery_check: DeliveryCheck,
     /// The response and the exception that ended the run. Empty for recorded scenarios, whose rows are
     /// real.
     failure_details: Vec<String>,
@@ -77,7 +77,7 @@ pub(crate) async fn play<T: Target>(
     }
     let mut notes = Vec::new();
     let mut failure_details = Vec::new();
-    let mut event_check = EventCheck::default();
+    let mut delivery_check = DeliveryCheck::default();
     let mut leftover = None;
     let problem = match target.place(run).await {
         Err(reason) => Err(Problem::Unusable(reason.into())),
@@ -86,7 +86,7 @@ pub(crate) async fn play<T: Target>(
             let result = run.whole().await;
             let problem = run.verdict(result);
             failure_details = record.log().take_failure_details();
-            event_check = run.event_check;
+            delivery_check = run.delivery_check;
             leftover = run.clean_up(problem.is_err()).await;
             notes = std::mem::take(&mut run.notes);
             problem
@@ -114,7 +114,7 @@ pub(crate) async fn play<T: Target>(
         leftover,
         caveats,
         was_stopped: false,
-        event_check,
+        delivery_check,
         failure_details,
     }
 }

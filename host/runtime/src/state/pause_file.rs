@@ -1,17 +1,28 @@
-//! Locates and writes the file that keeps a sink paused.
+//! Locates and writes the files about a sink's pause.
 //!
-//! The path depends only on the sink's id, so that a pause outlasts a change of the sink's settings.
+//! | file | content |
+//! | --- | --- |
+//! | `paused` | the pause, for as long as it keeps the sink from running on this machine |
+//! | `paused.shared` | the last pause that this machine has copied to the checkpoint |
+//! | `resumed` | the time of the last `resume`, which ends an earlier pause in the checkpoint |
+//!
+//! The paths depend only on the sink's id, so that a pause outlasts a change of the sink's settings.
 
 use std::io;
 use std::path::{Path, PathBuf};
 
 use mz_sink_config::Config;
+use mz_sink_core::checkpoint::StoredPause;
+use serde::de::DeserializeOwned;
 
 use super::home::{Home, state_directory};
 use super::record;
 
 /// The name of the file in the sink's state folder.
 pub const NAME: &str = "paused";
+
+const SHARED: &str = "paused.shared";
+const RESUMED: &str = "resumed";
 
 /// Returns the path of the sink's pause file.
 pub fn path(config: &Config) -> PathBuf {
@@ -31,4 +42,34 @@ pub fn path_of_id(sink_id: &str) -> Option<PathBuf> {
 pub fn write(path: &Path, content: &[u8]) -> io::Result<()> {
     record::create_folder(path.parent().unwrap_or(path))?;
     record::replace(path, content)
+}
+
+fn read<T: DeserializeOwned>(path: &Path) -> Option<T> {
+    serde_json::from_slice(&std::fs::read(path).ok()?).ok()
+}
+
+/// Records beside the pause file at `path` that the checkpoint has `pause`.
+///
+/// # Errors
+/// Returns the errors of [`write`].
+pub fn record_shared(path: &Path, pause: &StoredPause) -> io::Result<()> {
+    write(&path.with_file_name(SHARED), &serde_json::to_vec(pause)?)
+}
+
+/// Returns the pause that [`record_shared`] has recorded last.
+pub fn shared(path: &Path) -> Option<StoredPause> {
+    read(&path.with_file_name(SHARED))
+}
+
+/// Records beside the pause file at `path` that the sink was resumed at `time`.
+///
+/// # Errors
+/// Returns the errors of [`write`].
+pub fn record_resumed(path: &Path, time: u64) -> io::Result<()> {
+    write(&path.with_file_name(RESUMED), time.to_string().as_bytes())
+}
+
+/// Returns the time that [`record_resumed`] has recorded last, or 0.
+pub fn resumed_at(path: &Path) -> u64 {
+    read(&path.with_file_name(RESUMED)).unwrap_or(0)
 }

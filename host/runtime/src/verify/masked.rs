@@ -3,7 +3,7 @@
 //! The host replaces that value in every response of the target, including the rows that a sink reads back.
 //! Such a row was written correctly, and no repair can make it compare equal.
 
-use mz_sink_compare::{Difference, Fault, Form};
+use mz_sink_compare::{Difference, Fault, Form, Row};
 use mz_sink_config::Config;
 use mz_sink_driver::Verified;
 use mz_sink_message::setting;
@@ -23,7 +23,7 @@ pub(super) fn check(config: &Config, verified: &[Verified]) -> Result<(), Failur
     for view in verified {
         let mut missing = 0;
         let mut masked_keys = 0;
-        for difference in view.differences.iter().filter(|row| row.dropped.is_none()) {
+        for difference in view.differences.with_values() {
             if difference.fault == Fault::Missing {
                 missing += 1;
                 continue;
@@ -51,6 +51,18 @@ pub(super) fn check(config: &Config, verified: &[Verified]) -> Result<(), Failur
         "give {} a value that no row contains, and restart the sink",
         [setting(&format!("secrets.{secret}"))],
     ))
+}
+
+/// Returns whether a row of the `target` differs from that of the `view` only in masked columns.
+pub(crate) fn explains(config: &Config, form: &Form, view: &Row, target: &Row) -> bool {
+    let difference = Difference {
+        key: view.key.clone(),
+        fault: Fault::Different,
+        view: Some(view.rest.clone()),
+        target: Some(target.rest.clone()),
+        has_values: true,
+    };
+    masked_column(config, form, &difference).is_some()
 }
 
 /// Returns a column and the secret that is masked in it, if every differing column of the row has one.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use mz_sink_compare::Fault;
-use mz_sink_compare::verification::Unrepaired;
+use mz_sink_compare::verification::{MAX_REPAIRS, Unrepaired};
 use mz_sink_core::dead_letter::Entry;
 use mz_sink_driver::budget::BudgetShare;
 use mz_sink_driver::{
@@ -16,7 +16,7 @@ use mz_sink_replay::read::ReplayOptions;
 use mz_sink_replay::{PackedKeys, Replayed, Stays, wrong_row};
 
 use super::{VerifyRequest, compare_settled, failure, keeps_duplicated_keys, record};
-use crate::dead_letters::WorkerDeadLetters;
+use crate::dead_letters::{MEMORY_PER_KEY, WorkerDeadLetters};
 use crate::worker::spill_files;
 use crate::{Deployment, Failure, dead_letters};
 
@@ -50,6 +50,12 @@ pub(super) fn rows_to_repair<'a>(
     Ok(verified.into_iter().flat_map(of_view))
 }
 
+/// Returns how many keys of each view one [`repair`] can take, if it may use `memory` bytes.
+pub fn max_repaired_keys(deployment: &Deployment, memory: usize) -> usize {
+    let views = deployment.session().views.len().max(1);
+    (memory / MEMORY_PER_KEY / views).max(MAX_REPAIRS)
+}
+
 /// The outcome of [`repair`].
 pub struct Repaired {
     /// The number of rows written.
@@ -74,6 +80,7 @@ pub async fn repair(
     dry_run: bool,
 ) -> Result<Repaired, Failure> {
     let has_more = found.iter().any(is_truncated);
+    let listed = found.iter().map(|view| view.differences.len()).max();
     let views = found.iter().filter(|view| !has_more || is_truncated(view));
     let wrong = rows_to_repair(&deployment.config.sink_id, views)?;
     let (first, mut deletes) = split_deletes(deployment, wrong);
@@ -92,7 +99,8 @@ pub async fn repair(
     if !first.is_empty() {
         accepted = repaired.write(deployment, first, options).await?;
         if !deletes.is_empty() && !dry_run {
-            let request = VerifyRequest::of_all_keys(&deployment.config);
+            let mut request = VerifyRequest::of_all_keys(&deployment.config);
+            request.max_differences = request.max_differences.max(listed.unwrap_or(0));
             let progress = VerifyProgress::default();
             let limits = VerifyLimits::default();
             let later = compare_settled(
@@ -132,10 +140,9 @@ pub async fn repair(
 
 /// Returns whether a view has more differences than its comparison has listed.
 fn is_truncated(view: &Verified) -> bool {
-    let listed = view.differences.iter();
     // An extra key can stand for several rows, so only the list's other entries can be counted.
-    let others = listed.filter(|difference| difference.fault != Fault::Extra);
-    view.counts.missing + view.counts.different > others.count() as u64
+    let others = view.differences.len() - view.differences.keys(Fault::Extra).count();
+    view.counts.missing + view.counts.different > others as u64
 }
 
 impl Repaired {

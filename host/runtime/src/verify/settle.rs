@@ -1,7 +1,6 @@
 //! Separates lasting differences from temporary ones, which occur if a target's listing lags behind
 //! its writes.
 
-use std::collections::HashMap;
 use std::time::Duration;
 
 use mz_sink_compare::Fault;
@@ -69,21 +68,11 @@ fn confirmed(mut later: Vec<Verified>, earlier: &[Verified], max_listed: usize) 
         if is_truncated(earlier) || (is_truncated(view) && !earlier.differences.is_empty()) {
             continue;
         }
-        let by_key: HashMap<_, _> = earlier
-            .differences
-            .iter()
-            .map(|then| (&then.key, then))
-            .collect();
         // Keep a difference only if it was found earlier too, and its row is unchanged in the view
         // or in the target. If both changed, the key is being delivered, but changes too often for
         // the target's listing to catch up.
-        view.differences.retain(|now| {
-            by_key
-                .get(&now.key)
-                .is_some_and(|then| then.shares_values(now))
-        });
-        let faults = view.differences.iter().map(|difference| difference.fault);
-        let count = |fault| faults.clone().filter(|other| *other == fault).count() as u64;
+        view.differences.retain_unchanged(&earlier.differences);
+        let count = |fault| view.differences.keys(fault).count() as u64;
         view.counts.missing = count(Fault::Missing);
         view.counts.extra = count(Fault::Extra);
         view.counts.different = count(Fault::Different);

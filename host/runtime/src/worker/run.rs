@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use mz_sink_core::batch::{self, SinkError};
 use mz_sink_core::catalog::{CatalogError, ResolvedObject};
+use mz_sink_core::checkpoint::PauseClock;
 use mz_sink_core::delivery::DeliveryMode;
 use mz_sink_core::recovery::SinkSpec;
 use mz_sink_core::session::context::PriorRun;
@@ -28,7 +29,8 @@ use crate::dead_letters::{WorkerDeadLetters, once};
 use crate::deployment::{DeployedSink, Deployment};
 use crate::escape::one_line;
 use crate::failure::Failure;
-use crate::state::State;
+use crate::last_failure::now_ms;
+use crate::state::{State, pause_file};
 use crate::verify::Verifier;
 use crate::{
     capabilities, caught_up, checkpoints, fall_through, machine, notices, random_seed, route,
@@ -151,6 +153,12 @@ impl Run<'_> {
         services.ledger = self.state.ledger();
         services.open_letters = self.dead_letters.open_keys.clone().map(|keys| keys as _);
         services.prefetched = prefetched;
+        let pause_file = pause_file::path(&self.deployment.config);
+        let progress = self.progress.clone();
+        services.pause_clock = Some(Box::new(move || PauseClock {
+            now: now_ms(),
+            resumed_at: pause_file::resumed_at(&pause_file).max(progress.resumed_at()),
+        }));
         services.is_once = self.once.is_some();
         services.keeps_hold =
             services.is_once && (self.precedes_command || self.verifier.is_some());

@@ -44,6 +44,9 @@ impl SinkSpec {
             let unstored = record.current_pause();
             let unstored = unstored.filter(|pause| pause.is_volatile && !pause.has_ended());
             record.pause(pause::read(file).or(unstored));
+        } else if self.is_pause_declared {
+            // Nobody could resume such a sink from a pause in its checkpoint.
+            record.progress.set_resumed_at(u64::MAX);
         }
     }
 }
@@ -186,16 +189,30 @@ impl Operations for SinkOperations {
             );
             return Err(Problem::conflict("kubernetes", text));
         }
+        let current = sink.current_pause();
+        let resumed_at = Pause::resume_time(current.as_ref());
         if let Some(path) = &deployed.pause_file
-            && let Err(message) = pause::write(path, pause.as_ref())
-        {
-            match &mut pause {
-                // `run` needs no writable state folder, and must still be able to pause without one.
-                Some(pause) if !self.is_served() && !path.exists() => pause.is_volatile = true,
-                _ => return Err(Problem::failed("state", message)),
+            && let Err(message) = match &pause {
+                Some(pause) => pause::write(path, pause),
+                None => pause::resume(path, resumed_at),
             }
+        {
+            // `run` needs no writable state folder, and must still be able to pause without one.
+            if self.is_served() || path.exists() {
+                return Err(Problem::failed("state", message));
+            }
+            pause.iter_mut().for_each(|pause| pause.is_volatile = true);
         }
-        Ok(sink.pause(pause))
+        if pause.is_none() {
+            sink.progress.set_resumed_at(resumed_at);
+        }
+        sink.set_pause_error(None);
+        let has_changed = pause.is_some() != current.is_some();
+        // The sink's supervisor must also share a longer pause, or start a worker that passes a stored one.
+        if !sink.pause(pause) && current.is_some() {
+            sink.restart();
+        }
+        Ok(has_changed)
     }
 
     fn recover(&self, name: Name, command: Command) -> CommandResult<'_> {

@@ -255,8 +255,14 @@ impl Deployer {
         files.write(None).await?;
         let has_stopped = outcome::stopped(&self.fleet, name, &self.directory.reload).await;
         files.clean_up().await;
-        // A later sink of this name must not start paused. Usually there is no such file.
-        let _ = std::fs::remove_file(self.state_folder(&own).join(pause_file::NAME));
+        // A later sink of this name must not start paused.
+        let paused = self.state_folder(&own).join(pause_file::NAME);
+        if paused.exists() {
+            drop(crate::pause::resume(
+                &paused,
+                mz_sink_admin::Pause::resume_time(None),
+            ));
+        }
         self.remove_stored_failure(&own);
         let state = if has_stopped {
             "removed"

@@ -116,7 +116,11 @@ fn judge(record: &Record, content: u64, is_late: bool) -> Option<Result<(), Fail
         return Some(Err(Failure::failed(&error.code, message)));
     }
     let has_claimed = progress.epoch != started.epoch;
-    (is_late && has_claimed || progress.seen.activity == Activity::StandingBy).then_some(Ok(()))
+    let is_waiting = matches!(
+        progress.seen.activity,
+        Activity::StandingBy | Activity::Paused
+    );
+    (is_late && has_claimed || is_waiting).then_some(Ok(()))
 }
 
 /// Waits until the supervisor has dropped `sink` for the restored version, and no worker runs it.

@@ -17,9 +17,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use mz_sink_admin::recovery::{
-    MAX_DIFFERENCES, RepairOptions, RepairReport, VerifyOptions, ViewReport,
-};
+use mz_sink_admin::recovery::{RepairOptions, RepairReport, VerifyOptions, ViewReport};
 use mz_sink_config::{ComponentPlace, Config};
 use mz_sink_driver::{Verified, VerifyProgress};
 use mz_sink_message::Message;
@@ -179,12 +177,7 @@ impl Executor {
     /// # Errors
     /// Returns an error if the target or a view cannot be read. A difference is not an error.
     pub async fn verify(&mut self, options: VerifyOptions) -> Result<Vec<ViewReport>, Failure> {
-        // Collect one extra difference to detect whether the list is truncated.
-        let mut max_differences = options.show.saturating_add(1);
-        if self.keeps_differences {
-            max_differences = max_differences.max(MAX_DIFFERENCES);
-        }
-        let verified = self.compare(&options, max_differences).await?;
+        let verified = self.compare(&options, self.keeps_differences).await?;
         let report = |view| ViewReport::new(view, options.show, options.values);
         let reports = verified.iter().map(report).collect();
         let is_sampled = options.sample < 100.0;
@@ -195,18 +188,26 @@ impl Executor {
     async fn compare(
         &mut self,
         options: &VerifyOptions,
-        max_differences: usize,
+        is_for_repair: bool,
     ) -> Result<Vec<Verified>, Failure> {
+        let deployment = self.deployment().await?;
+        let memory_bytes = options.memory as usize;
+        // Collect one extra difference to detect whether the list is truncated.
+        let mut max_differences = options.show.saturating_add(1);
+        if is_for_repair {
+            max_differences =
+                verify::max_repaired_keys(&deployment, memory_bytes).max(max_differences);
+        }
         let request = VerifyRequest {
             view: options.view.clone(),
             sample: options.sample / 100.0,
-            memory_bytes: options.memory as usize,
+            memory_bytes,
             max_differences,
             max_values: options.show,
         };
         self.progress.of_views.store(0, Relaxed);
         self.progress.of_targets.store(0, Relaxed);
-        verify::compare(&self.deployment().await?, request, &self.progress).await
+        verify::compare(&deployment, request, &self.progress).await
     }
 
     /// Rewrites the rows that differ in the target.
@@ -221,7 +222,7 @@ impl Executor {
                     view: options.view,
                     ..VerifyOptions::default()
                 };
-                (self.compare(&all_keys, MAX_DIFFERENCES).await?, false)
+                (self.compare(&all_keys, true).await?, false)
             }
         };
         let deployment = self.deployment().await?;

@@ -3,9 +3,11 @@
 use mz_sink_admin::recovery::{ExplainOptions, Explanation, ResendOptions, ResendReport};
 use mz_sink_driver::ResendRequest;
 use mz_sink_runtime::resend::{self, ResendProgress};
+use mz_sink_runtime::state::pause_file;
 use mz_sink_runtime::{Failure, explain};
 
 use super::Executor;
+use crate::pause;
 
 impl Executor {
     /// Explains why a row is in the target as it is. Without `sees_values`, the row may only be named
@@ -25,7 +27,9 @@ impl Executor {
                 .advise("run the command on the server, or use the tenant's `recovery_token`"));
         }
         let (found, letters) = explain::find(&deployment, options.view, options.row).await?;
-        let mut explanation = Explanation::new(&found, &letters, deployment.shares_target());
+        let is_paused = pause::read(&pause_file::path(&deployment.config)).is_some();
+        let mut explanation =
+            Explanation::new(&found, &letters, deployment.shares_target(), is_paused);
         if !sees_values {
             explanation.view_rows = None;
             explanation.target_rows = None;

@@ -2,15 +2,17 @@
 //!
 //! A rejected version leaves a *hole*, which the next change of its key ends. A replay stores the version
 //! with the hole's period, and removes the hole. A key may be the very value that PostgreSQL refuses, so
-//! holes have its digest.
+//! holes have its digest. A snapshot that has the same row again continues the hole, so all dead letters of
+//! that row stand for one version.
 //!
 //! The row with the nil key has the time of the history's *last change*. An older checkpoint, or an object
 //! with earlier times, can therefore never make versions overlap.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 
 use mz_sink_guest::postgres::{Statement, Transaction};
 use mz_sink_guest::{Error, Result};
+use serde::{Deserialize, Serialize};
 
 use super::version::{Moment, Period, Version};
 use crate::config::Settings;
@@ -33,9 +35,26 @@ pub(crate) fn table_name(config: &Settings) -> String {
 pub(crate) fn create(config: &Settings) -> String {
     format!(
         "CREATE TABLE IF NOT EXISTS {} (history text, key uuid, ends_at bigint, starts_at bigint NOT NULL, \
-         period jsonb, PRIMARY KEY (history, key, ends_at))",
+         hole jsonb, PRIMARY KEY (history, key, ends_at))",
         qualified(&config.schema, &table_name(config))
     )
+}
+
+/// The place of a rejected version, which the column `hole` has as JSON.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(super) struct Hole {
+    pub period: Period,
+    /// See [`Version::values`].
+    pub values: u64,
+}
+
+impl Hole {
+    /// Whether a put at `time` with these `values` is the version that has left the hole.
+    pub fn is_of(&self, time: u64, values: u64) -> bool {
+        let start = self.period.start.time;
+        // The digest changes with the type of a column.
+        time == start || ((start..=self.period.stated_at).contains(&time) && values == self.values)
+    }
 }
 
 /// The rows of one history.
@@ -86,27 +105,21 @@ impl Holes {
         Statement::new(sql).param(time.to_string())
     }
 
-    /// Records the holes of rejected versions.
+    /// Records the hole of a key.
     pub(super) fn add<T: Transaction>(
         &self,
         work: &mut Work<T>,
-        rejected: &[Version],
+        key: u128,
+        hole: &Hole,
     ) -> Result<(), Stop> {
-        for version in rejected {
-            work.push(self.insert(version.key, &version.period)?)?;
-        }
-        Ok(())
-    }
-
-    fn insert(&self, key: u128, period: &Period) -> Result<Statement> {
         let Self { table, history } = self;
         let sql = format!(
             "INSERT INTO {table} VALUES ({history}, $1::text::uuid, $2::text::bigint, $3::text::bigint, \
              $4::text::jsonb) ON CONFLICT DO NOTHING"
         );
-        Ok(with_id(sql, key, period)
-            .param(period.start.time.to_string())
-            .param(serde_json::to_string(period)?))
+        let json = serde_json::to_string(hole).map_err(Error::from)?;
+        let insert = with_id(sql, key, &hole.period).param(hole.period.start.time.to_string());
+        work.push(insert.param(json))
     }
 
     /// Removes the hole with this period.
@@ -124,34 +137,22 @@ impl Holes {
         work.extend([by_key(), with_id(sql, key, period)])
     }
 
-    /// Ends the open hole of each key with its first change in `versions`.
-    pub(super) fn end<T: Transaction>(
+    /// Returns the open holes of the keys of `versions`.
+    pub(super) fn open<T: Transaction>(
         &self,
         work: &mut Work<T>,
-        versions: &mut [Version],
-    ) -> Result<(), Stop> {
-        let mut open = HashMap::<_, _>::from_iter(self.find(work, versions, OPEN, OPEN)?);
-        for version in versions {
-            let Some(mut hole) = open.remove(&version.key) else {
-                continue;
-            };
-            self.remove(work, version.key, &hole)?;
-            // A snapshot or a repair can state a key again at the time of its hole, and then replaces that.
-            if hole.start.time < version.time() {
-                hole.end_with(version);
-                work.push(self.insert(version.key, &hole)?)?;
-            }
-            version.period.had_row = Some(true);
-        }
-        Ok(())
+        versions: &[Version],
+    ) -> Result<HashMap<u128, Hole>, Stop> {
+        Ok(HashMap::from_iter(self.find(work, versions, OPEN, OPEN)?))
     }
 
     /// The statement that ends the holes whose keys a snapshot has not had.
     pub(super) fn end_absent(&self, end: Moment) -> Result<Statement> {
         let Self { table, history } = self;
         let sql = format!(
-            "UPDATE {table} SET ends_at = $1::text::bigint, period = period || $2::text::jsonb \
-             WHERE history = {history} AND ends_at = {OPEN} AND starts_at < $1::text::bigint"
+            "UPDATE {table} SET ends_at = $1::text::bigint, \
+             hole = jsonb_set(hole, '{{period}}', hole->'period' || $2::text::jsonb) \
+             WHERE history = {history} AND ends_at = {OPEN} AND (hole #>> '{{period,stated_at}}')::bigint < $1::text::bigint"
         );
         let ending = serde_json::json!({ "end": end, "has_left": true });
         let ending = serde_json::to_string(&ending)?;
@@ -160,17 +161,17 @@ impl Holes {
             .param(ending))
     }
 
-    /// Returns the periods of the holes that some `versions` may have left, by key and time.
+    /// Returns the holes that some `versions` may have left, by key and start.
     pub(super) fn of_versions<T: Transaction>(
         &self,
         work: &mut Work<T>,
         versions: &[Version],
-    ) -> Result<HashMap<(u128, u64), Period>, Stop> {
+    ) -> Result<BTreeMap<(u128, u64), Hole>, Stop> {
         let times = versions.iter().map(Version::time);
         let first = times.clone().min().unwrap_or_default();
         let last = times.max().unwrap_or_default();
         let holes = self.find(work, versions, first, last)?.into_iter();
-        let by_start = holes.map(|(key, period)| ((key, period.start.time), period));
+        let by_start = holes.map(|(key, hole)| ((key, hole.period.start.time), hole));
         Ok(by_start.collect())
     }
 
@@ -181,10 +182,10 @@ impl Holes {
         versions: &[Version],
         first: u64,
         last: u64,
-    ) -> Result<Vec<(u128, Period)>, Stop> {
+    ) -> Result<Vec<(u128, Hole)>, Stop> {
         let Self { table, history } = self;
         let sql = format!(
-            "SELECT json_agg(json_build_array(replace(key::text, '-', ''), period))::text FROM {table} \
+            "SELECT json_agg(json_build_array(replace(key::text, '-', ''), hole))::text FROM {table} \
              WHERE history = {history} AND key = ANY ($1::text::uuid[]) AND ends_at >= $2::text::bigint \
              AND starts_at <= $3::text::bigint AND {RESTORE}"
         );
@@ -194,11 +195,11 @@ impl Holes {
             .param(first.to_string())
             .param(last.to_string());
         work.push(by_key())?;
-        let holes: Vec<(String, Period)> = json::parse(&work.run(query)?)?;
-        let parse = |(key, period): (String, Period)| {
+        let holes: Vec<(String, Hole)> = json::parse(&work.run(query)?)?;
+        let parse = |(key, hole): (String, Hole)| {
             let key = u128::from_str_radix(&key, 16)
                 .map_err(|_| Error::permanent("unreadable-value", "a UUID is malformed"))?;
-            Ok((key, period))
+            Ok((key, hole))
         };
         holes.into_iter().map(parse).collect()
     }

@@ -158,15 +158,18 @@ impl Statements<'_> {
     ) -> Result<Vec<usize>, Stop> {
         let table = &self.table.own_rows;
         let time = timestamp("n.starts_at");
-        let is_since = match self.kind {
-            History::Scd2 => format!("t.valid_to > {time}"),
-            History::Log => format!("t.mz_time >= {time} AND t.mz_op <> 'delete'"),
-        };
         let differs = self.differs();
         let mut stored = Vec::new();
         for (nulls, versions) in self.by_pattern(versions) {
             let Statement { sql, params } = self.relation(&self.all_columns(), &versions);
             let same_key = self.table.equals(nulls);
+            let is_since = match self.kind {
+                History::Scd2 => format!("t.valid_to > {time}"),
+                History::Log => format!(
+                    "t.mz_op <> 'delete' AND t.mz_time >= coalesce((SELECT max(t.mz_time) FROM {table} AS t \
+                     WHERE {same_key} AND t.mz_time <= {time}), {time})"
+                ),
+            };
             let sql = format!(
                 "SELECT json_agg(n.place)::text FROM {sql}, LATERAL (SELECT FROM {table} AS t \
                  WHERE {same_key} AND {is_since} AND NOT {differs} LIMIT 1) AS t WHERE {RESTORE}"

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 
 use mz_sink_guest::{Chunk, Op};
 use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
 
 use crate::changes::{Change, Changes, digest};
 use crate::table::Table;
@@ -39,6 +40,8 @@ pub(super) struct Period {
     pub end: Option<Moment>,
     /// Whether the key has no row after the end.
     pub has_left: bool,
+    /// The time of the last snapshot that has had the same row, or else that of the start.
+    pub stated_at: u64,
 }
 
 /// The time of a change.
@@ -75,6 +78,18 @@ impl Version {
         self.period.start.time
     }
 
+    /// Returns a digest of the row's values. It is stored, and a new column with NULL leaves it unchanged.
+    pub fn values(&self, table: &Table, chunk: &Chunk) -> u64 {
+        let columns = table.columns.iter().zip(chunk.columns());
+        let present = columns.filter(|(_, values)| values.get(self.row).is_some());
+        let digests = present.map(|(column, values)| {
+            let hasher = Sha256::new().chain_update(digest([values], self.row).to_le_bytes());
+            let digest = hasher.chain_update(&column.name).finalize();
+            u64::from_le_bytes(std::array::from_fn(|at| digest[at]))
+        });
+        digests.fold(0, u64::wrapping_add)
+    }
+
     /// The delete with which a put has ended, if it has.
     pub fn ending(&self) -> Option<Self> {
         let end = self.period.end.filter(|_| self.period.has_left)?;
@@ -97,6 +112,16 @@ impl Period {
             had_row: None,
             end: None,
             has_left: false,
+            stated_at: start.time,
+        }
+    }
+
+    /// Lets the period begin with an `earlier` one of the same row.
+    pub fn continuing(self, earlier: Self) -> Self {
+        Self {
+            start: earlier.start,
+            had_row: earlier.had_row,
+            ..self
         }
     }
 

@@ -6,12 +6,12 @@
 //! | a snapshot, a resync or a repair | uncertain | if it differs from the current version |
 //! | a replay | those of their [holes](super::holes) | if its hole is still there |
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use mz_sink_guest::postgres::{Refusal, Transaction};
 use mz_sink_guest::{Batch, Chunk, Error, text};
 
-use super::holes::Holes;
+use super::holes::{Hole, Holes};
 use super::statements::{self, Puts, Statements};
 use super::version::{self, Fit, Moment, Version};
 use crate::bisect::bisect;
@@ -247,8 +247,18 @@ impl<T: Transaction, B: Batch> ChunkWriter<'_, '_, T, B> {
             self.history.advance_to(version.time())?;
         }
         let mut versions = version::link(versions);
+        let mut open = HashMap::new();
         if self.history.may_have_holes {
-            self.history.holes.end(self.work, &mut versions)?;
+            open = self.history.holes.open(self.work, &versions)?;
+            self.fill_unchanged(&mut versions, &mut open)?;
+        }
+        // The first change of a key follows its open hole.
+        let mut followed = BTreeMap::new();
+        for version in &mut versions {
+            if let Some(hole) = open.remove(&version.key) {
+                version.period.had_row = Some(true);
+                followed.insert(version.row, (*version, hole));
+            }
         }
         let statements = self.statements;
         let is_scd2 = statements.kind == History::Scd2;
@@ -284,41 +294,124 @@ impl<T: Transaction, B: Batch> ChunkWriter<'_, '_, T, B> {
         missing.extend(selected(&versions, |version| {
             version.is_put && version.fit != Fit::Row
         }));
-        self.history.may_have_holes |= !missing.is_empty();
-        self.history.holes.add(self.work, &missing)
+        self.update_holes(followed, &missing)
+    }
+
+    fn values(&self, version: &Version) -> u64 {
+        version.values(self.statements.table, self.statements.chunk)
+    }
+
+    /// Stores the puts that have the row of their key's `open` hole in that hole, if the table takes
+    /// them now. Removes those from `versions`, and their holes from `open`.
+    fn fill_unchanged(
+        &mut self,
+        versions: &mut Vec<Version>,
+        open: &mut HashMap<u128, Hole>,
+    ) -> Result<(), Stop> {
+        let mut filling = Vec::new();
+        for version in versions.iter() {
+            let is_only_state = version.period.start.is_uncertain
+                && version.period.had_row.is_none()
+                && version.period.end.is_none();
+            if let Some(hole) = open.get(&version.key)
+                && is_only_state
+                && version.fit == Fit::Row
+                && hole.values == self.values(version)
+            {
+                let period = version.period.continuing(hole.period);
+                filling.push(Version { period, ..*version });
+            }
+        }
+        // A row that is refused at its first time gets another attempt now, which may have a partition.
+        self.fill(&mut filling)?;
+        let filled = BTreeSet::from_iter(filling.iter().map(|version| version.key));
+        versions.retain(|version| !filled.contains(&version.key));
+        open.retain(|key, _| !filled.contains(key));
+        Ok(())
+    }
+
+    /// Stores `versions`, which have the periods of holes, and removes those holes. Returns the versions
+    /// that the table refuses, and leaves the others.
+    fn fill(&mut self, versions: &mut Vec<Version>) -> Result<Vec<(Version, Refusal)>, Stop> {
+        let statements = self.statements;
+        let refused = self.attempt(versions, |work, part| {
+            statements.insert(work, part, Puts::All)
+        })?;
+        let rows = BTreeSet::from_iter(refused.iter().map(|(version, _)| version.row));
+        versions.retain(|version| !rows.contains(&version.row));
+        self.log_deletes(&Vec::from_iter(versions.iter().filter_map(Version::ending)))?;
+        for version in versions.iter() {
+            (self.history.holes).remove(self.work, version.key, &version.period)?;
+        }
+        self.work
+            .count_puts(statements.chunk.view(), versions.len());
+        Ok(refused)
+    }
+
+    /// Adds the holes of the `rejected` versions. `followed` has, by row, the changes that follow an open
+    /// hole. Each of them ends its hole, unless it is the same row and was rejected again.
+    fn update_holes(
+        &mut self,
+        mut followed: BTreeMap<usize, (Version, Hole)>,
+        rejected: &[Version],
+    ) -> Result<(), Stop> {
+        for (version, hole) in followed.values() {
+            (self.history.holes).remove(self.work, version.key, &hole.period)?;
+        }
+        for version in rejected {
+            let values = self.values(version);
+            let mut period = version.period;
+            if let Some((_, earlier)) = followed.get(&version.row)
+                && earlier.values == values
+            {
+                period = period.continuing(earlier.period);
+                followed.remove(&version.row);
+            }
+            (self.history.holes).add(self.work, version.key, &Hole { period, values })?;
+            self.history.may_have_holes = true;
+        }
+        for (version, mut hole) in followed.into_values() {
+            // A snapshot or a repair can state a key again at the time of its hole, and then replaces that.
+            if hole.period.start.time < version.time() {
+                hole.period.end_with(&version);
+                self.history.holes.add(self.work, version.key, &hole)?;
+            }
+        }
+        Ok(())
     }
 
     /// Stores the rejected versions among the rows of a command in their holes. Returns the other rows,
     /// which are the current ones of their keys.
     fn replay(&mut self, versions: Vec<Version>) -> Result<Vec<Version>, Stop> {
         let holes = self.history.holes.of_versions(self.work, &versions)?;
-        let mut filling = Vec::new();
+        // Several dead letters can stand for the version of one hole.
+        let mut of_holes = BTreeMap::<_, Vec<Version>>::new();
         let mut current = Vec::new();
         let mut unplaced = Vec::new();
         for version in versions {
             let fits = version.fit == Fit::Row;
-            match holes.get(&(version.key, version.time())) {
-                Some(&period) if version.is_put => {
-                    filling.extend(fits.then_some(Version { period, ..version }))
+            let mut earlier = holes.range((version.key, 0)..=(version.key, version.time()));
+            match earlier.next_back() {
+                Some((id, hole))
+                    if version.is_put && hole.is_of(version.time(), self.values(&version)) =>
+                {
+                    let period = hole.period;
+                    let placed = fits.then_some(Version { period, ..version });
+                    of_holes.entry(*id).or_default().extend(placed);
                 }
                 _ if Some(version.time()) >= self.history.committed => current.push(version),
                 _ => unplaced.extend(fits.then_some(version)),
             }
         }
 
-        let statements = self.statements;
-        let refused = self.attempt(&filling, |work, part| {
-            statements.insert(work, part, Puts::All)
-        })?;
-        let refused = self.reject_refused(refused)?;
-        let refused = BTreeSet::from_iter(refused.iter().map(|version| version.row));
-        filling.retain(|version| !refused.contains(&version.row));
-        self.log_deletes(&Vec::from_iter(filling.iter().filter_map(Version::ending)))?;
-        for version in &filling {
-            (self.history.holes).remove(self.work, version.key, &version.period)?;
+        let mut filling =
+            Vec::from_iter(of_holes.values().filter_map(|equal| equal.first().copied()));
+        for (version, refusal) in self.fill(&mut filling)? {
+            let equal = of_holes[&(version.key, version.time())].iter();
+            self.reject_refused(Vec::from_iter(
+                equal.map(|version| (*version, refusal.clone())),
+            ))?;
         }
-        self.work.count_puts(statements.chunk.view(), filling.len());
-
         self.reject_unless_stored(&unplaced)?;
         Ok(current)
     }

@@ -68,7 +68,7 @@ impl World {
     }
 
     fn holes(&self) -> usize {
-        self.query("SELECT FROM mz_wasm_sink_history WHERE period IS NOT NULL")
+        self.query("SELECT FROM mz_wasm_sink_history WHERE hole IS NOT NULL")
             .len()
     }
 }
@@ -197,6 +197,67 @@ fn a_replay_puts_rejected_versions_at_their_own_times() {
             assert_eq!(world.versions(), expected);
         }
     }
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_row_that_snapshots_reject_again_is_one_version_however_it_is_stored() {
+    let row = "0 + 1|bad";
+    let letters = [(110, row), (129, row), (139, row)];
+    let expected = [
+        "1a 109?..110, 1bad 110..",
+        "1a insert@109?, 1bad update@110",
+    ];
+    // Without a dead letter, a snapshot stores the row. The last write is that of a repair.
+    let first_writes = [
+        &letters[..],
+        &letters[..1],
+        &letters[1..2],
+        &letters[2..],
+        &[],
+        &[(149, row)],
+    ];
+    for (kind, expected) in KINDS.into_iter().zip(expected) {
+        for first in first_writes {
+            let mut world = history(kind, &["0 + 1|a"]);
+            world.run("ALTER TABLE t ADD CONSTRAINT strict CHECK (v !~ 'bad')");
+            world.write(&[row]).unwrap();
+            for _ in 0..2 {
+                world.state(&[row]).unwrap();
+                assert_eq!((world.rejected.len(), world.holes()), (1, 1));
+            }
+            world.write(&[]).unwrap();
+            world.command(&letters).unwrap();
+            assert_eq!((world.rejected.len(), world.holes()), (3, 1));
+
+            world.run("ALTER TABLE t DROP CONSTRAINT strict");
+            world.command(&[(115, "0 + 1|rolled back")]).unwrap();
+            assert_eq!(world.rejections(), [(0, "no-place")]);
+            if first.is_empty() {
+                world.state(&[row]).unwrap();
+            } else {
+                world.command(first).unwrap();
+            }
+            assert_eq!((world.versions(), world.holes()), (expected.into(), 0));
+            world.command(&letters).unwrap();
+            assert_eq!(
+                (world.versions(), world.rejected.len()),
+                (expected.into(), 0)
+            );
+        }
+    }
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_rejected_row_whose_partition_is_gone_is_stored_by_the_next_snapshot() {
+    let mut world = partitioned("log");
+    world.state(&["0 + 1|a"]).unwrap();
+    world.run("ALTER TABLE t ADD CONSTRAINT strict CHECK (v !~ 'bad')");
+    world.write(&["0 + 1|bad"]).unwrap();
+    world.run("DROP TABLE t1; ALTER TABLE t DROP CONSTRAINT strict");
+    world.state(&["0 + 1|bad"]).unwrap();
+    assert_eq!(world.versions(), "1bad update@129?");
 }
 
 #[test]

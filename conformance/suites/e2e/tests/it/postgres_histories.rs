@@ -155,7 +155,7 @@ async fn each_rejected_version_stays_open_until_a_replay_stores_it() {
     assert_eq!(fixture.open_letters().await, 3);
     fixture.target("ALTER TABLE h DROP CONSTRAINT no_c").await;
     fixture.succeed("dlq replay --all --yes").await;
-    assert_eq!(fixture.text(VERSIONS).await, "1a? 1b 1c 1c? 1c? 1d+");
+    assert_eq!(fixture.text(VERSIONS).await, "1a? 1b 1c 1d+");
     assert_eq!(fixture.open_letters().await, 0);
     let holes = "SELECT count(*)::text FROM (SELECT valid_to <> lead(valid_from) OVER (ORDER BY valid_from) \
          FROM h) AS versions (is_hole) WHERE is_hole";

@@ -44,7 +44,7 @@ enum Command {
     /// A sink that stores rows receives the view's row as of the committed frontier. An event sink
     /// receives the original event, with its idempotency key. Pause a running worker first, unless
     /// its dead letters are in a table or you use --server. A dead letter is kept if the sink rejects
-    /// it again, or if several rows still have its key.
+    /// it again, and the command says why it keeps any other one.
     #[command(mut_args(describe_sink_id))]
     Replay(replay::Arguments),
     /// Delete dead letters without delivering their rows.

@@ -19,8 +19,11 @@ use crate::output::{self, one_line};
 /// The states in which a sink has a worker.
 const WORKING: [&str; 5] = ["starting", "queued", "snapshot", "running", "standing-by"];
 
-/// A little more than the default `limits.stop_within`.
-const PAUSE_WAIT: Duration = Duration::from_secs(25);
+/// A little more than a process takes to give up on adding a pause to the checkpoint.
+const SHARE_WAIT: Duration = Duration::from_secs(20);
+
+/// The default `limits.stop_within`, and then [`SHARE_WAIT`].
+const PAUSE_WAIT: Duration = Duration::from_secs(20).saturating_add(SHARE_WAIT);
 
 /// Arguments of these commands.
 #[derive(clap::Args)]
@@ -98,6 +101,7 @@ pub(super) fn act(
         let mut outcomes = ask(place, sink, action, body).await?;
         if action == "pause" {
             await_pause(place, sink).await?;
+            await_shared_pause(place, sink).await;
             // A `--once` run ends when it is paused.
             let found = place.find(sink).await.unwrap_or_default();
             let pause = found.into_iter().find_map(|(_, status)| status.pause);
@@ -164,6 +168,19 @@ async fn await_pause(place: &ProcessArguments, sink: &str) -> Result<(), Failure
             )
             .advise("repeat this command to wait longer")
         })
+}
+
+/// Waits until the checkpoint has the pause, or the process has given up. The pause then shows which.
+async fn await_shared_pause(place: &ProcessArguments, sink: &str) {
+    let is_pending = |pause: &Pause| pause.is_local && pause.checkpoint_error.is_none();
+    let settled = async {
+        while let Ok(found) = place.find(sink).await
+            && (found.iter()).any(|(_, status)| status.pause.as_ref().is_some_and(is_pending))
+        {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    };
+    let _ = tokio::time::timeout(SHARE_WAIT, settled).await;
 }
 
 async fn ask(

@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use mz_sink_admin::PauseOptions;
+use mz_sink_admin::{Pause, PauseOptions};
 use mz_sink_runtime::state::pause_file;
 use mz_sink_runtime::{ComponentPlace, Failure};
 use mz_sink_supervisor::{locate, pause};
@@ -58,8 +58,18 @@ pub fn pause(arguments: &PauseArguments) -> Result<(), Failure> {
     };
     let outcomes = change(&arguments.sink, Some(&options))?;
     let pause = outcomes.iter().find_map(|outcome| outcome.pause.as_ref());
-    if pause.is_some_and(|pause| pause.is_volatile) {
-        output::tell("warning: the state folder cannot be written, so a restart ends this pause");
+    if let Some(pause) = pause
+        && let Some(error) = &pause.checkpoint_error
+    {
+        let effect = if pause.is_volatile {
+            "the state folder cannot be written either, so a restart ends this pause"
+        } else {
+            "a worker on another machine would not see this pause. Repeat this command to try again"
+        };
+        let error = output::one_line(error);
+        output::tell(&format!(
+            "warning: the checkpoint cannot be written ({error}); {effect}"
+        ));
     }
     if pause.is_none() && options.for_ms.is_some() && arguments.sink.named.place.is_given() {
         output::tell("warning: the server reports no time limit; an older release ignores --for");
@@ -112,15 +122,23 @@ fn change(arguments: &Arguments, options: Option<&PauseOptions>) -> Result<Vec<O
         (true, false) => "paused; it is not running here, and will not deliver when it starts",
         (true, true) => "already paused",
         (false, true) => "resumed; it is not running here, and will deliver when it starts",
-        (false, false) => "not paused",
+        (false, false) => {
+            "not paused here, and it will ignore a pause from another machine when it starts"
+        }
     };
+    let resumed_at = Pause::resume_time(current.as_ref());
     let pause = options.map(|options| options.start(current));
-    pause::write(&file, pause.as_ref()).map_err(|message| Failure::failed("state", message))?;
-    Ok(vec![Outcome {
+    let written = match &pause {
+        Some(pause) => pause::write(&file, pause),
+        None => pause::resume(&file, resumed_at),
+    };
+    written.map_err(|message| Failure::failed("state", message))?;
+    let outcome = Outcome {
         sink,
         message: message.into(),
         pause,
-    }])
+    };
+    Ok(vec![outcome])
 }
 
 impl Arguments {

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use mz_sink_devtools::{Emulation, SinkUnderTest, scenarios, watch};
-use mz_sink_kit::{EventCheck, Options, Progress, Scenario, Selection, Test, Unusable};
+use mz_sink_kit::{DeliveryCheck, Options, Progress, Scenario, Selection, Test, Unusable};
 use mz_sink_project::{Candidate, quoted};
 use mz_sink_runtime::scaffold::Overrides;
 use mz_sink_runtime::{Failure, load, random_seed};
@@ -59,7 +59,7 @@ pub struct Arguments {
     /// Stop at the first failure.
     #[arg(long)]
     fail_fast: bool,
-    /// Pass an event sink even if none of its events can be compared with their rows.
+    /// Pass a sink even if none of its events, or only the keys of its rows, can be compared.
     #[arg(long)]
     allow_unverified: bool,
     /// Print one JSON object.
@@ -165,21 +165,27 @@ fn once(arguments: &Arguments) -> Result<(), Failure> {
     if arguments.allow_unverified {
         return Ok(());
     }
-    require_compared_events(&tests)
+    require_comparison(&tests)
 }
 
-/// Fails if the sink has sent events, but no test could have noticed that one was lost.
-fn require_compared_events(tests: &[Test]) -> Result<(), Failure> {
-    let best = tests.iter().map(|test| test.event_check).max();
-    if best != Some(EventCheck::Counted) {
-        return Ok(());
-    }
-    let problem = "no event could be compared with its row, so the test cannot tell whether the sink \
-                   loses events";
-    Err(Failure::usage("unverified", problem).advise(
-        "send the key or a text column unencoded, and put {n} into any samples of that column. If \
-         the target needs encoded events, test their delivery yourself, and pass --allow-unverified",
-    ))
+/// Fails if the sink has delivered something, but no test could have noticed that a change was lost.
+fn require_comparison(tests: &[Test]) -> Result<(), Failure> {
+    let (problem, remedy) = match tests.iter().map(|test| test.delivery_check).max() {
+        Some(DeliveryCheck::Counted) => (
+            "no event could be compared with its row, so the test cannot tell whether the sink \
+             loses events",
+            "send the key or a text column unencoded, and put {n} into any samples of that column. If \
+             the target needs encoded events, test their delivery yourself, and pass --allow-unverified",
+        ),
+        Some(DeliveryCheck::KeysOnly) => (
+            "only the keys of rows could be compared, so the test cannot tell whether the sink loses \
+             updates",
+            "return a row's values from `list` or `test.read` under the names of their columns. If the \
+             target cannot return any, test updates yourself, and pass --allow-unverified",
+        ),
+        _ => return Ok(()),
+    };
+    Err(Failure::usage("unverified", problem).advise(remedy))
 }
 
 /// The component and its configuration file. A project is built first, and the component is then the

@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use indicatif::ProgressBar;
-use mz_sink_kit::{Finding, Leftover, Progress, Scenario, Test};
+use mz_sink_kit::{DeliveryCheck, Finding, Leftover, Progress, Scenario, Test};
 use mz_sink_message::plural::counted;
 use mz_sink_runtime::Failure;
 use tokio::task::JoinSet;
@@ -29,6 +29,9 @@ const LEFTOVERS: usize = 10;
 
 const UNVERIFIED: &str = "some tests could only verify that each batch produced events, because no \
     event had a word or a long number that is unique to its row";
+
+const KEYS_ONLY: &str = "some tests could only verify the keys of rows, because the sink has read back \
+    none of their other columns";
 
 /// What is shown of one test.
 pub(super) struct Shown {
@@ -147,14 +150,21 @@ impl Shown {
             for note in notes {
                 let _ = write!(text, "\nnote: {}\n", one_line(note));
             }
+            let has_rows =
+                (tests.iter()).any(|test| test.delivery_check == DeliveryCheck::KeysOnly);
+            let (note, limit) = if has_rows {
+                (KEYS_ONLY, "only compared keys")
+            } else {
+                (UNVERIFIED, "only counted events")
+            };
             if !unverified.is_empty() {
-                let _ = write!(text, "\nnote: {UNVERIFIED}\n");
+                let _ = write!(text, "\nnote: {note}\n");
             }
             text += &not_applicable(&skipped);
             text += &left_behind(&leftovers);
             let total = counted(tests.len(), "test", "tests");
             let verdict = match findings.len() {
-                0 => passed(tests.len(), partial.len(), unverified.len()),
+                0 => passed(tests.len(), partial.len(), unverified.len(), limit),
                 failed => format!("{failed} of {total} failed"),
             };
             let runs = counted(runs, "run", "runs");
@@ -174,11 +184,11 @@ impl Shown {
     }
 }
 
-/// The verdict on `total` tests without a finding.
-fn passed(total: usize, ended_early: usize, unverified: usize) -> String {
+/// The verdict on `total` tests without a finding. `limit` says what the `unverified` ones did.
+fn passed(total: usize, ended_early: usize, unverified: usize, limit: &str) -> String {
     let passed = counted(total - ended_early - unverified, "test", "tests");
     let early = format!("{ended_early} ended early");
-    let counted = format!("{unverified} only counted events");
+    let counted = format!("{unverified} {limit}");
     match (ended_early, unverified) {
         (0, 0) => format!("{passed} passed"),
         (_, 0) => format!("{passed} passed, and {early}"),

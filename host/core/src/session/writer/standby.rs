@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{NextCall, Writer};
-use crate::checkpoint::Checkpoint;
+use crate::checkpoint::{Checkpoint, StoredPause};
 use crate::session::command::Notice;
 use crate::session::{Context, Now};
 
@@ -13,6 +13,9 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How often the checkpoint is read while an operator command holds the sink.
 const COMMAND_POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How often the checkpoint is read while it has a pause.
+const PAUSE_POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// How many takeover timeouts a standby waits for a [hidden load](Writer::is_load_hidden).
 const HIDDEN_LOAD_TIMEOUTS: u32 = 30;
@@ -54,6 +57,14 @@ impl Writer {
             || found.views.iter().any(|view| view.needs_snapshot)
             || !found.annotations().resync.is_empty();
         is_loading && !self.sees_renewals && self.spec.watches_own_checkpoint()
+    }
+
+    /// Schedules another read of a checkpoint that has a `pause`, which a command has written.
+    pub(in crate::session) fn wait_for_resume(&mut self, pause: StoredPause, cx: &mut Context) {
+        cx.tell(Notice::Paused(pause));
+        self.watched = None;
+        self.follows_command = true;
+        self.wait(cx.now, PAUSE_POLL_INTERVAL, NextCall::Open(None));
     }
 
     /// Returns whether this worker has tried to claim the sink.

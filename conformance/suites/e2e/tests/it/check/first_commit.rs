@@ -1,6 +1,6 @@
 //! `check` fails where the first commit of a run would, and says nothing about what works.
 
-use e2e::{Ended, Host, PATIENCE, Postgres, Redis, World, edited};
+use e2e::{Ended, Host, PATIENCE, Postgres, Redis, Search, Table, World, edited};
 use materialize_sim::Failure;
 
 use super::{COLUMNS, findings, has, small};
@@ -113,6 +113,37 @@ async fn a_null_group_passes_in_a_table_that_the_sink_creates() {
             let output = command(world, &config, line).await.assert_clean();
             assert!(!output.contains("a row has NULL"), "{output}");
         }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Redis"]
+async fn a_null_group_that_will_be_a_dead_letter_is_announced() {
+    const FOUND: &str = "a row has NULL in its key column \"k\": it will become a dead letter";
+    let redis = Redis::start().await.unwrap();
+    let search = Search::emulated().await.unwrap();
+    let turbopuffer = World::start().await.unwrap();
+    type Config<'a> = &'a dyn Fn(&Table) -> String;
+    let sinks: [(&str, &World, Config<'_>); 3] = [
+        ("redis", &redis.world, &|table| redis.config(&[table])),
+        ("opensearch", &search.world, &|table| {
+            search.config(table).unwrap()
+        }),
+        ("turbopuffer", &turbopuffer, &|table| {
+            turbopuffer.config(table).unwrap()
+        }),
+    ];
+    for (sink, world, config) in sinks {
+        let table = world.table(&[("k", "int"), ("v", "text")]).await.unwrap();
+        let config = config(&table);
+        for (key, is_found) in [("1", false), ("NULL", true)] {
+            let insert = format!("INSERT INTO {} VALUES ({key}, 'a')", table.name);
+            world.sql(&[&insert]).await.unwrap();
+            let checked = command(world, &config, &format!("check {sink}")).await;
+            assert_eq!(checked.says(FOUND), is_found, "{}", checked.output);
+        }
+        let run = command(world, &config, &format!("run {sink} --once")).await;
+        run.assert(1, &["error[undelivered]"]);
     }
 }
 

@@ -104,3 +104,18 @@ async fn events_that_cannot_be_compared_do_not_pass_unless_that_is_allowed() {
     let ended = test("events", HTTP, "encodes", &arguments).await;
     says(&ended, 0, &[r#""unverified":["inserts","word-keys"]"#]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
+async fn rows_without_values_do_not_pass_unless_that_is_allowed() {
+    let advice = "--allow-unverified";
+    let ended = test("convergent", HTTP, "lists-keys", &SCENARIOS).await;
+    says(
+        &ended,
+        2,
+        &["2 only compared keys", "error[unverified]", advice],
+    );
+    let arguments = [&SCENARIOS[..], &[advice]].concat();
+    let ended = test("convergent", HTTP, "lists-keys", &arguments).await;
+    says(&ended, 0, &["2 only compared keys"]);
+}

@@ -1,6 +1,6 @@
 //! `explain` gives each verdict for a keyed sink, a custom sink and an event sink.
 
-use e2e::{Postgres, Redis, Search, Table, World};
+use e2e::{Postgres, Redis, Search, Table, World, edited};
 use serde_json::{Value, json};
 
 use super::Site;
@@ -133,6 +133,54 @@ async fn a_row_needs_exactly_the_key_of_its_view() {
         let ended = site.run(&format!("explain {arguments}")).await;
         ended.assert(2, &[error]);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
+async fn a_secret_in_a_row_and_a_pause_are_named() {
+    let site = Site::keyed().await;
+    let secret = format!("UPDATE $ SET v = 'my {}' WHERE k = 1", e2e::API_KEY);
+    site.sql(&secret).await;
+    site.catch_up().await;
+    let masked = site.explains(1, "committed").await;
+    assert!(
+        masked["unknown"].to_string().contains("a secret"),
+        "{masked}"
+    );
+
+    site.run("pause").await.assert(0, &[]);
+    site.sql("UPDATE $ SET v = 'new' WHERE k = 2").await;
+    let pending = site.run("explain --row k=2").await;
+    pending.assert(0, &["and the sink is paused", "mz-wasm-sink resume"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
+async fn a_routed_row_is_found_by_the_key_of_its_view() {
+    let search = Search::emulated().await.unwrap();
+    let config = |_: &World, table: &Table| {
+        let config = search.config(table).unwrap();
+        let index = config
+            .lines()
+            .find(|line| line.starts_with("index ="))
+            .unwrap();
+        edited(&config, index, "index = 'orders-{customer}'")
+    };
+    let site = Site::with(
+        search.world.clone(),
+        search.component(),
+        config,
+        Box::new(()),
+    )
+    .await;
+    site.catch_up().await;
+    site.explains(4, "equal").await;
+    let elsewhere = site.json("explain --row k=4 --row customer=7").await;
+    assert_eq!(elsewhere["verdict"], "not-in-view");
+    site.sql("UPDATE $ SET customer = 7 WHERE k = 4").await;
+    site.explains(4, "pending").await;
+    let absent = site.run("explain --row k=9").await;
+    absent.assert(2, &["the row is not in the view", "--row for \"customer\""]);
 }
 
 /// Returns the number of rows that the sink reads back for one key.

@@ -28,7 +28,7 @@ struct Site {
     /// The receiver, if the sink is the webhook.
     receiver: Server,
     /// Keeps the target's server running.
-    _target: Box<dyn Any>,
+    target: Box<dyn Any>,
 }
 
 /// An event that a receiver has accepted.
@@ -100,7 +100,7 @@ impl Site {
             table,
             config,
             receiver: Server::start().await.unwrap(),
-            _target: target,
+            target,
         };
         site.sql("INSERT INTO $ VALUES (1,7,'a'), (2,7,'b'), (3,7,'c'), (4,8,'d'), (5,8,'e')")
             .await;

@@ -1,6 +1,7 @@
 //! A pause outlasts its process, and ends by `resume` or by its time limit.
 
-use e2e::{Host, PATIENCE};
+use e2e::{Ended, Host, PATIENCE};
+use serde_json::Value;
 
 use super::Site;
 
@@ -45,6 +46,78 @@ async fn the_pause_of_a_keyed_sink_outlasts_a_kill_and_a_takeover() {
 async fn the_pauses_of_an_event_sink_and_a_custom_sink_do_too() {
     outlasts_a_kill_and_a_takeover(Site::events("").await).await;
     outlasts_a_kill_and_a_takeover(Site::custom().await).await;
+}
+
+impl Site {
+    /// Starts a command on a machine that has its own state folder and admin sockets.
+    fn start_elsewhere(&self, line: &str) -> Host {
+        let folder = self.world.file("elsewhere");
+        std::fs::create_dir_all(&folder).unwrap();
+        let file = self.world.file("mz-wasm-sink.toml");
+        let mut words = Vec::from_iter(line.split(' ').map(AsRef::as_ref));
+        words.extend(["--config".as_ref(), file.as_os_str()]);
+        Host::start_with(&words, &folder).unwrap()
+    }
+
+    async fn run_elsewhere(&self, line: &str) -> Ended {
+        self.start_elsewhere(line).end(PATIENCE).await.unwrap()
+    }
+}
+
+async fn holds_on_another_machine(site: Site) {
+    let mut worker = site.start("run");
+    site.committed(&mut worker).await;
+    let paused = site.json("pause --reason disk --for 1h").await;
+    assert_eq!(paused["pause"]["is_local"], false, "{paused}");
+    let longer = site.json("pause --for 2h").await;
+    assert_eq!(longer["pause"]["is_local"], false, "{longer}");
+    let before = site.json("status").await;
+    site.sql("UPDATE $ SET v = 'new' WHERE k = 1").await;
+
+    let once = site.run_elsewhere("run --once").await;
+    once.assert(1, &["[paused]", "(reason: disk)"]);
+    let mut successor = site.start_elsewhere("run");
+    successor.until_logged("paused it in another process").await;
+    worker.kill_9().unwrap();
+    let status = site.run_elsewhere("status --json").await.stdout;
+    let status: Value = serde_json::from_str(&status).unwrap();
+    assert_eq!(status["health"]["state"], "paused");
+    assert_eq!(status["pause"], longer["pause"]);
+    assert_eq!(status["epoch"], before["epoch"]);
+
+    site.run_elsewhere("resume").await.assert(0, &["resuming"]);
+    site.committed(&mut successor).await;
+    // The claim has removed the pause, so it no longer depends on the machine that has resumed.
+    successor.terminate().unwrap();
+    successor.end(PATIENCE).await.unwrap().assert(0, &[]);
+    let exported = site.run("checkpoint export").await;
+    exported.assert(0, &["nonce"]);
+    assert!(!exported.stdout.contains("disk"), "{}", exported.stdout);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
+async fn the_pause_of_a_keyed_sink_holds_on_another_machine() {
+    holds_on_another_machine(Site::keyed().await).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
+async fn the_pauses_of_an_event_sink_and_a_custom_sink_hold_there_too() {
+    holds_on_another_machine(Site::events("").await).await;
+    holds_on_another_machine(Site::custom().await).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
+async fn another_machine_continues_when_the_time_of_a_pause_is_over() {
+    let site = Site::keyed().await;
+    let mut worker = site.start("run");
+    site.committed(&mut worker).await;
+    site.json("pause --for 5s").await;
+    let mut successor = site.start_elsewhere("run");
+    worker.kill_9().unwrap();
+    site.committed(&mut successor).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -100,7 +173,7 @@ async fn all_three_commands_take_the_flags_of_run() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_pause_that_cannot_be_stored_still_pauses_and_says_so() {
+async fn a_pause_outlasts_a_restart_without_a_state_folder() {
     let site = Site::keyed().await;
     let file = site.world.config_file(&site.config).unwrap();
     let folder = site.world.file("");
@@ -116,7 +189,13 @@ async fn a_pause_that_cannot_be_stored_still_pauses_and_says_so() {
         .await
         .unwrap();
     let paused = start("pause").end(PATIENCE).await.unwrap();
-    paused.assert(0, &["a restart ends this pause"]);
+    paused.assert(0, &["pausing"]);
+    worker.kill_9().unwrap();
+    let mut worker = start("run");
+    worker.until_logged("paused it in another process").await;
     let resumed = start("resume").end(PATIENCE).await.unwrap();
     resumed.assert(0, &["resuming"]);
+    site.sql("UPDATE $ SET v = 'new' WHERE k = 1").await;
+    let caught_up = site.world.caught_up(&site.table, &mut worker).await;
+    caught_up.unwrap();
 }

@@ -1,7 +1,10 @@
 //! `resend --where` sends the current rows that match, and nothing else.
 
+use std::sync::Arc;
+
 use e2e::{Host, PATIENCE};
 use serde_json::json;
+use turbopuffer_sim::{Fault, FaultRule};
 
 use super::Site;
 
@@ -87,6 +90,57 @@ async fn survives_changes_and_a_kill(site: &Site) -> Host {
     site.run(RESEND).await.assert(0, &["sent 122 rows"]);
     site.committed(&mut worker).await;
     worker
+}
+
+/// Kills a resend whose write the target has received, and changes its keys before that is applied.
+/// `delay` makes the target wait with the next write of rows, and `is_waiting` tells when it does.
+async fn survives_a_kill_within_its_write(
+    site: &Site,
+    delay: impl FnOnce(),
+    is_waiting: impl Fn() -> bool,
+) {
+    site.insert_many(100, 120, 7).await;
+    site.catch_up().await;
+    let mut resend = site.start_held(RESEND, CLAIMED_READ).await;
+    delay();
+    site.control.hold_statements(None);
+    resend.until("its write", async |_| is_waiting()).await;
+    resend.kill_9().unwrap();
+    site.sql("UPDATE $ SET v = 'changed' WHERE k = 1").await;
+    site.sql("DELETE FROM $ WHERE k = 2").await;
+    // A command takes the sink from the killed one at once, while a worker would wait for a minute.
+    let other = site.run("resend --where \"customer = 8\" --yes").await;
+    other.assert(0, &["sent 2 rows"]);
+    site.catch_up().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
+async fn the_late_write_of_a_killed_resend_undoes_no_change_in_a_keyed_sink() {
+    let site = Site::keyed().await;
+    let target = &site.world.turbopuffer;
+    let mut rule = FaultRule::next(Fault {
+        hold: true,
+        ..Fault::default()
+    });
+    rule.matches.body = Some("many".into());
+    survives_a_kill_within_its_write(&site, || target.add_faults([rule]), || target.held() > 0)
+        .await;
+    target.clear_faults();
+    test_wait::until("the late write", async || target.held() == 0).await;
+    site.catch_up().await;
+    site.run("verify").await.assert(0, &["matches"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
+async fn the_late_write_of_a_killed_resend_undoes_no_change_in_a_custom_sink() {
+    let site = Site::custom().await;
+    let target: &Arc<kv_sim::Server> = site.target.downcast_ref().unwrap();
+    let rule = kv_sim::FaultRule::next_change(kv_sim::Fault::Delay { ms: 3000 });
+    survives_a_kill_within_its_write(&site, || target.add_faults([rule]), || target.faulted() > 0)
+        .await;
+    site.run("verify").await.assert(0, &["matches"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

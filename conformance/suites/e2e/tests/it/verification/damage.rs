@@ -516,7 +516,7 @@ async fn only_a_complete_repair_lifts_the_stop_and_it_restores_every_row() {
 #[ignore = "needs PostgreSQL"]
 async fn a_repair_restores_more_rows_than_one_comparison_lists() {
     let sink = truncated(100_100).await;
-    sink.command(REPAIR)
+    sink.command(&format!("{REPAIR} --memory 16MiB"))
         .await
         .assert(0, &["100 rows were rewritten", "now matches"]);
     sink.command(ONCE).await.assert_clean();

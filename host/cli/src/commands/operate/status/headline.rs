@@ -97,7 +97,7 @@ impl<'a> Sources<'a> {
             }
             None => self.without_worker(audience),
         };
-        // A worker on another machine does not see this machine's pause.
+        // A worker on another machine may not know of this machine's pause.
         let has_process = !matches!(
             evidence.facts.process,
             Process::Stopped
