@@ -39,6 +39,18 @@ pub async fn find(
     if let ([view], [target]) = (&Vec::from_iter(found.facts.view.keys())[..], &target[..])
         && verify::masked::explains(&deployment.config, &found.form, view, target)
     {
+        // The view's row is shown as masked as the target's.
+        let differing = found.form.differing(&view.rest, &target.rest);
+        let mut masked = found.form.rest(&target.rest);
+        masked.retain(|(column, _)| differing.contains(column));
+        if let Some((mut values, count)) = found.view_rows.pop_first() {
+            values.extend(
+                masked
+                    .into_iter()
+                    .map(|(column, text)| (column.into(), text.map(String::from))),
+            );
+            found.view_rows.insert(values, count);
+        }
         found.listing.is_masked = true;
         found.facts.target = None;
     }

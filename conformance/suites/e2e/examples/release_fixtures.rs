@@ -88,7 +88,13 @@ async fn play(deployment: &mut Deployment, case: &Path) -> Result<()> {
         return catch_up(deployment).await;
     }
     if case.ends_with("meilisearch-held") {
-        return hold_row(deployment).await;
+        return hold_row(deployment, 413).await;
+    }
+    if case.ends_with("meilisearch-conflict") {
+        return hold_row(deployment, 409).await;
+    }
+    if case.ends_with("webhook-removed") {
+        return remove_view(deployment).await;
     }
     let mut host = deployment.run()?;
     let denied = ["webhook-failure", "webhook-load", "meilisearch-load"];
@@ -134,16 +140,27 @@ async fn catch_up(deployment: &Deployment) -> Result<()> {
     Ok(())
 }
 
-/// Leaves an interrupted batch in which a rejected insert waits for an update that keeps failing.
-async fn hold_row(deployment: &mut Deployment) -> Result<()> {
+/// Leaves an interrupted batch in which an insert that has got `status` waits for an update that keeps failing.
+async fn hold_row(deployment: &mut Deployment, status: u16) -> Result<()> {
     catch_up(deployment).await?;
-    refuse_document(deployment, "held", 413, u64::MAX);
+    refuse_document(deployment, "held", status, u64::MAX);
     refuse_document(deployment, "lamp", 403, u64::MAX);
     for statements in [BEFORE_UPGRADE, &[INSERT_HELD]] {
         deployment.execute(statements).await?;
         deployment.run()?.end(PATIENCE).await?.assert(1, &["403"]);
     }
     Ok(())
+}
+
+/// Leaves a checkpoint that records the removal of the view `bids`, which has changed since.
+async fn remove_view(deployment: &mut Deployment) -> Result<()> {
+    catch_up(deployment).await?;
+    let path = deployment.path("mz-wasm-sink.toml");
+    let config = fs::read_to_string(&path)?;
+    let others = config.lines().filter(|line| !line.contains("market.bids"));
+    fs::write(path, Vec::from_iter(others).join("\n"))?;
+    deployment.execute(BEFORE_UPGRADE).await?;
+    catch_up(deployment).await
 }
 
 /// Saves the files that the release has created, with placeholders for what depends on this run.

@@ -26,7 +26,7 @@ use super::view::query_write_frontier;
 use super::{VerifyFailure, target};
 use crate::cursor::Cursor;
 use crate::filtered::{Changes, is_history_lost, refusal, with_diffs};
-use crate::look_up::run;
+use crate::look_up::{connect, run};
 use crate::open::{admit, inspect_any_environment};
 use crate::sink::ReadBack;
 use crate::source::Source;
@@ -115,9 +115,8 @@ async fn attempt(
     let views = (opened.as_ref()).map_or(&inspection.views, |opened| &opened.views);
     let index = choose_view(views, request.view.as_deref()).map_err(VerifyFailure::Request)?;
     let found = &inspection.objects[index];
-    let mut relation = Relation::new(&found.object, &views[index], &with_diffs(config));
     let mut key = request.key.clone();
-    key.extend(destination(source, found, &views[index], relation.clone(), request).await?);
+    key.extend(destination(source, found, &views[index], config, request).await?);
     let keyed = keyed_view(&views[index], &key, request.has_key);
     let (view, key) = keyed.map_err(VerifyFailure::Request)?;
     let checkpoint = opened.as_ref().map(|opened| &opened.found);
@@ -144,6 +143,7 @@ async fn attempt(
         }
     }
 
+    let mut relation = Relation::new(&found.object, &views[index], &with_diffs(config));
     relation.filter = Some(has_values(&key));
     let read = read_view(source, found, &view, relation, frontier).await;
     let (changes, commit) = read.map_err(blame_request)?;
@@ -197,7 +197,7 @@ async fn destination(
     source: &mut impl Source,
     found: &ResolvedObject,
     view: &View,
-    mut relation: Relation,
+    config: &SessionConfig,
     request: &RowRequest,
 ) -> Result<Texts, VerifyFailure> {
     let own = view.own_key_names();
@@ -207,9 +207,12 @@ async fn destination(
         return Ok(Texts::new());
     }
     let (_, key) = keyed_view(view, &request.key, false).map_err(VerifyFailure::Request)?;
+    let mut relation = Relation::new(&found.object, view, &with_diffs(config));
     relation.filter = Some(has_values(&key));
     let read = read_view(source, found, view, relation, None).await;
-    run(source, "ROLLBACK").await?;
+    // The read may have given up on a FETCH, which still occupies the connection.
+    source.disconnect().await;
+    connect(source, config.cluster.as_deref()).await?;
     let joined = view.key_names().split_off(own.len());
     let mut counts = BTreeMap::<Texts, i64>::new();
     for change in read.map_err(blame_request)?.0 {

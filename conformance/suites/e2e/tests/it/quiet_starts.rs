@@ -1,7 +1,9 @@
 //! The starts, restarts and upgrades that the manual describes log no warning with the default settings.
 #![allow(clippy::unwrap_used, reason = "only tests use it")]
 
-use e2e::{Ended, Host, PATIENCE, Table, World};
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
+use e2e::{Ended, Host, PATIENCE, Search, Table, World};
 use materialize_sim::Options;
 
 /// How far the last commit must be behind for a restart to read a backlog, in milliseconds.
@@ -132,4 +134,35 @@ async fn postgres_starts_quietly() {
         format!("component.file = 'builtin:postgres'\npostgres.main.url = '{url}'")
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
+async fn opensearch_starts_quietly() {
+    let servers = [Search::emulated().await, Search::emulated().await].map(Result::unwrap);
+    let used = AtomicUsize::new(0);
+    starts_quietly(async |_| {
+        let url = servers[used.fetch_add(1, Relaxed)].server.url();
+        format!(
+            "component.file = 'builtin:opensearch'\ngrants.http = ['{url}']\n\
+             secrets.key = {{ env = 'TURBOPUFFER_API_KEY', hosts = ['{url}'] }}\n\
+             sink = {{ url = '{url}', index = 'n', headers.authorization = 'Bearer {{{{secret:key}}}}' }}"
+        )
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Redis"]
+async fn redis_and_redis_streams_start_quietly() {
+    let durable = ["appendonly yes"];
+    let server = redis_server::Server::start(&durable).await.unwrap();
+    for sink in ["redis", "redis-streams"] {
+        starts_quietly(async |_| {
+            server.query::<()>(&["FLUSHALL"]).await.unwrap();
+            let url = server.url();
+            format!("component.file = 'builtin:{sink}'\ncapabilities.redis.main.url = '{url}'")
+        })
+        .await;
+    }
 }

@@ -143,7 +143,7 @@ async fn a_null_group_that_will_be_a_dead_letter_is_announced() {
             assert_eq!(checked.says(FOUND), is_found, "{}", checked.output);
         }
         let run = command(world, &config, &format!("run {sink} --once")).await;
-        run.assert(1, &["error[undelivered]"]);
+        run.assert(4, &["error[undelivered]"]);
     }
 }
 

@@ -1,6 +1,7 @@
 //! The tasks of the runbook: `explain`, `resend`, and a pause that lasts.
 #![allow(clippy::unwrap_used, reason = "only tests use it")]
 
+pub(crate) mod advice;
 mod explain;
 mod pause;
 mod replay_order;

@@ -32,6 +32,9 @@ const AFTER_UPGRADE: &[&str] = &[
 
 const WITHOUT_LEDGERS: [&str; 3] = ["c238115", "74a59a7", "fee698d"];
 
+/// An upgrade from this release must not log a warning.
+const LAST_RELEASE: &str = "e4e3ad07";
+
 macro_rules! cases {
     ($($name:ident: $check:expr;)*) => {$(
         #[tokio::test(flavor = "multi_thread")]
@@ -168,9 +171,27 @@ cases! {
     unfinished_events_of_1d8e908_continue: progress::events("1d8e908");
     unfinished_leased_load_of_1d8e908_is_completed: progress::restarted_load("1d8e908");
     run_record_of_1d8e908_is_shown: progress::run_record("1d8e908");
-    held_row_of_1d8e908_is_delivered: progress::held_row("1d8e908");
+    held_row_of_1d8e908_is_delivered: progress::held_row("1d8e908", "meilisearch-held");
     archive_of_1d8e908_keeps_its_marks: tables::archive("1d8e908");
     total_of_1d8e908_keeps_its_record: tables::total("1d8e908");
+
+    tenant_of_e4e3ad07_resumes: upgrade(&fixtures("e4e3ad07").join("turbopuffer-serve"), &component().unwrap());
+    redis_of_e4e3ad07_resumes: views("e4e3ad07", "redis");
+    webhook_of_e4e3ad07_resumes: webhook("e4e3ad07");
+    dead_letter_table_of_e4e3ad07_replays: postgres("e4e3ad07", "table");
+    example_config_of_e4e3ad07_loads: example_config("e4e3ad07");
+    default_ledger_of_e4e3ad07_resyncs: state::keyed_ledger("e4e3ad07", "turbopuffer-views");
+    debezium_ledger_in_postgres_of_e4e3ad07_resyncs: state::envelope("e4e3ad07", "debezium", "");
+    shared_ledger_of_e4e3ad07_proves_only_own_keys: state::shared_ledger("e4e3ad07");
+    unfinished_events_of_e4e3ad07_continue: progress::events("e4e3ad07");
+    unfinished_leased_load_of_e4e3ad07_is_completed: progress::restarted_load("e4e3ad07");
+    run_record_of_e4e3ad07_is_shown: progress::run_record("e4e3ad07");
+    held_row_of_e4e3ad07_is_delivered: progress::held_row("e4e3ad07", "meilisearch-held");
+    archive_of_e4e3ad07_keeps_its_marks: tables::archive("e4e3ad07");
+    total_of_e4e3ad07_keeps_its_record: tables::total("e4e3ad07");
+    conflicting_row_of_e4e3ad07_is_delivered: progress::held_row("e4e3ad07", "meilisearch-conflict");
+    removed_view_of_e4e3ad07_catches_up: progress::removed_view("e4e3ad07");
+    tables_with_rows_of_e4e3ad07_reveal_a_truncation: tables::truncation("e4e3ad07");
 }
 
 async fn start(component: &Path) -> Deployment {
@@ -288,6 +309,10 @@ async fn resume(deployment: &mut Deployment, case: &Path) -> String {
 
     assert_contains(&log, "resuming from the last commit");
     assert!(!log.contains("during the gap"), "{log}");
+    if case.starts_with(fixtures(LAST_RELEASE)) {
+        let mut warnings = log.lines().filter(|line| line.contains("WARN"));
+        assert!(warnings.all(|line| line.contains("EXPECTED")), "{log}");
+    }
     // Each view is read once to build a missing ledger.
     let mut snapshots = deployment.control.statements();
     snapshots.retain(|sql| sql.contains("SUBSCRIBE [") && !sql.contains("SNAPSHOT = false"));
@@ -309,9 +334,16 @@ async fn upgrade(case: &Path, component: &Path) -> String {
     ];
     let has_violation = !without_bids.iter().any(|name| case.ends_with(name));
     if has_violation
-        && ["8e1675f", "87fa72b", "0834897", "1ba4f80", "1d8e908"]
-            .iter()
-            .any(|commit| case.starts_with(fixtures(commit)))
+        && [
+            "8e1675f",
+            "87fa72b",
+            "0834897",
+            "1ba4f80",
+            "1d8e908",
+            LAST_RELEASE,
+        ]
+        .iter()
+        .any(|commit| case.starts_with(fixtures(commit)))
     {
         let list = deployment.sink_command(&["dlq", "list"]).await;
         assert_contains(&list.unwrap(), "key-violation");

@@ -54,9 +54,9 @@ pub async fn restarted_load(commit: &str) {
     verify.await.unwrap();
 }
 
-/// The target rejected the row once, while an update was outstanding, and accepts it now.
-pub async fn held_row(commit: &str) {
-    let mut deployment = restore_case(commit, "meilisearch-held").await;
+/// The target refused the row while an update was outstanding, and accepts it now.
+pub async fn held_row(commit: &str, case: &str) {
+    let mut deployment = restore_case(commit, case).await;
     deployment.execute(&[INSERT_HELD]).await.unwrap();
     finish_load(&deployment).await;
     let documents = deployment.indexes.documents("main", "auction_board");
@@ -65,6 +65,13 @@ pub async fn held_row(commit: &str) {
     verify.await.unwrap();
     let list = deployment.sink_command(&["dlq", "list"]).await;
     assert_contains(&list.unwrap(), "no dead letters");
+}
+
+/// The sink omits snapshots, but a view that the release has removed gets the changes that it has missed.
+pub async fn removed_view(commit: &str) {
+    let deployment = restore_case(commit, "webhook-removed").await;
+    finish_load(&deployment).await;
+    assert_eq!(take_changes(&deployment), ["put 4", "put 4"]);
 }
 
 pub async fn run_record(commit: &str) {

@@ -79,6 +79,11 @@ fn restrictions_since(commit: &str) -> Vec<String> {
 }
 
 #[test]
+fn resources_of_e4e3ad07_stay_valid() {
+    assert_eq!(restrictions_since("e4e3ad07"), [""; 0]);
+}
+
+#[test]
 fn resources_of_1d8e908_stay_valid() {
     assert_eq!(restrictions_since("1d8e908"), [""; 0]);
 }

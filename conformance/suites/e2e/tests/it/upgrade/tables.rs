@@ -1,9 +1,10 @@
 //! An archive keeps its marked rows, and a total keeps its one record.
 
+use e2e::PATIENCE;
 use e2e::release::{CREATE_TOTAL, Deployment, fixtures};
 
-use super::resume;
 use super::state::restore_case;
+use super::{DURING_UPGRADE, resume};
 
 /// Returns the text in the one row and column of `query`.
 async fn stored(deployment: &Deployment, query: &str) -> String {
@@ -35,4 +36,17 @@ pub async fn total(commit: &str) {
     resume(&mut deployment, &fixtures(commit)).await;
     let record = "SELECT concat_ws(' ', mz_singleton, amounts) FROM total";
     assert_eq!(verified(&deployment, record).await, "1 43");
+}
+
+/// The release has recorded which tables had rows at its last commit.
+pub async fn truncation(commit: &str) {
+    let mut deployment = restore_case(commit, "postgres-table").await;
+    let postgres = deployment.database.connect().await.unwrap();
+    postgres
+        .batch_execute("TRUNCATE auction_board")
+        .await
+        .unwrap();
+    deployment.execute(DURING_UPGRADE).await.unwrap();
+    let ended = deployment.run().unwrap().end(PATIENCE).await.unwrap();
+    ended.assert(1, &["auction_board", "empty"]);
 }

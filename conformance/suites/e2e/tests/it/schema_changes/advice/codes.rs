@@ -28,7 +28,7 @@ fn followed() -> BTreeSet<&'static str> {
         Stops(code, _) | Fails(_, code, _) => Some(*code),
         _ => None,
     });
-    codes.collect()
+    codes.chain(crate::runbook::advice::followed()).collect()
 }
 
 #[test]
