@@ -144,9 +144,31 @@ impl Differences {
             .filter_map(move |(key, summary)| (summary.fault == fault).then_some(key))
     }
 
-    /// Keeps the first `len` differences.
+    /// Iterates over `len` differences that have as many of each fault as they can.
+    pub fn examples(&self, len: usize) -> impl Iterator<Item = Cow<'_, Difference>> {
+        let is_chosen = self.choose(len).into_iter().chain(std::iter::repeat(true));
+        let all = self.iter().zip(is_chosen);
+        all.filter_map(|(difference, is_chosen)| is_chosen.then_some(difference))
+            .take(len)
+    }
+
+    /// Returns for each difference with values whether it is among `len` that are dealt to the faults in turn.
+    fn choose(&self, len: usize) -> Vec<bool> {
+        let of_faults = self.whole.chunk_by(|a, b| a.fault == b.fault);
+        let ranks = of_faults.flat_map(|of_fault| 0..of_fault.len());
+        let mut order = Vec::from_iter(ranks.zip(0..));
+        order.sort_unstable();
+        let mut is_chosen = vec![false; order.len()];
+        for (_, at) in order.into_iter().take(len) {
+            is_chosen[at] = true;
+        }
+        is_chosen
+    }
+
+    /// Keeps only the [examples](Self::examples).
     pub fn truncate(&mut self, len: usize) {
-        self.whole.truncate(len);
+        let mut is_chosen = self.choose(len).into_iter();
+        self.whole.retain(|_| is_chosen.next() == Some(true));
         self.summaries.truncate(len - self.whole.len());
         let key_bytes = self.summarized().map(|(key, _)| key.len()).sum();
         self.keys.truncate(key_bytes);
@@ -243,6 +265,25 @@ mod tests {
         differences.truncate(3);
         differences.add(vec![different("e", 1, 2)]);
         assert_eq!(shown(&differences), "z+ a+ bb e");
+    }
+
+    #[test]
+    fn the_examples_have_every_fault() {
+        let missing = |key| Difference {
+            fault: Fault::Missing,
+            ..different(key, 1, 2)
+        };
+        let found = vec![
+            missing("a"),
+            missing("b"),
+            missing("c"),
+            different("d", 1, 2),
+        ];
+        let mut differences = list(9, found);
+        let keys = differences.examples(3).map(|example| example.key[0]);
+        assert_eq!(Vec::from_iter(keys), b"abd");
+        differences.truncate(2);
+        assert_eq!(shown(&differences), "a+ d+");
     }
 
     #[test]

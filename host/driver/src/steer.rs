@@ -124,8 +124,8 @@ pub async fn steer(
     steered
 }
 
-/// Adds `pause` to the checkpoint. Unlike [`steer`], this accepts no change of the sink, and an unfinished
-/// load can continue afterwards. Does nothing if the sink has no checkpoint, because no worker has had it.
+/// Sets or removes the checkpoint's pause, and returns the checkpoint's epoch, or 0 if the sink has none.
+/// Unlike [`steer`], this accepts no change of the sink, and an unfinished load can continue afterwards.
 ///
 /// # Errors
 /// Returns an error if a command may not write to the sink, another command has it, or the write fails.
@@ -133,27 +133,29 @@ pub async fn store_pause(
     source: &mut impl Source,
     sink: &mut impl Sink,
     config: &SessionConfig,
-    pause: StoredPause,
+    pause: Option<StoredPause>,
     operator: impl Fn() -> Operator,
-) -> Result<(), SteerFailure> {
+) -> Result<u64, SteerFailure> {
     let stored = async {
         let writer = &mut Writer::new(sink, None);
         let inspection = inspect_any_environment(source, writer, config).await?;
         let Some(stored) = &inspection.stored else {
-            return Ok(());
+            return Ok(0);
         };
+        let found = inspection.checkpoint(config);
+        if let Some(found) = found.filter(|found| found.pause() == pause.as_ref()) {
+            return Ok(found.epoch);
+        }
         let plan = |writer: &Writer<'_, _>, stored: Option<&str>, _| {
             let stored = stored.ok_or(SessionError::CheckpointLost)?;
             let found = inspection.admit(stored, &writer.policy, config)?.found;
             if found.is_held() {
                 return Err(SteerError::Held.into());
             }
-            Ok::<_, SteerFailure>(found.paused(pause.clone(), operator()))
+            Ok::<_, SteerFailure>(found.with_pause(pause.clone(), operator()))
         };
         let next = plan(writer, Some(stored), 0)?;
-        take(writer, Some(stored.clone()), next, plan)
-            .await
-            .map(drop)
+        Ok(take(writer, Some(stored.clone()), next, plan).await?.epoch)
     };
     let stored = stored.await;
     sink.close().await;

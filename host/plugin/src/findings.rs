@@ -31,6 +31,9 @@ pub(crate) const REQUESTED_REJECTIONS: &str = "mz:requested-rejections";
 /// The field with which a sink reports that it cannot store NULL in a key column. Its value is the name
 /// of the view, and the field [`COLUMN`] names the column.
 pub(crate) const NULL_KEY: &str = "mz:null-key";
+
+/// The log field that has [`NullKeyRefusal::rules_out`].
+pub(crate) const RULES_OUT: &str = "mz:rules-out";
 pub(crate) const COLUMN: &str = "mz:column";
 
 const MAX_CATEGORY_BYTES: usize = 16 << 10;
@@ -61,6 +64,17 @@ pub struct NullKeyRefusal {
     pub is_error: bool,
     /// The problem and its remedy, in the guest's words.
     pub message: Message,
+    /// The [SQL](SinkFinding::sql) of a finding that such a row makes wrong.
+    pub rules_out: Option<String>,
+    /// The statements that then take its place.
+    pub sql: Option<String>,
+}
+
+/// Returns a guest's statements if they can go into a script.
+pub(crate) fn usable_sql(sql: &str) -> Option<String> {
+    // A statement that was cut could do something else, and psql runs commands after a backslash.
+    let is_usable = !sql.is_empty() && clean(sql, MAX_SQL_BYTES) == sql && !sql.contains('\\');
+    is_usable.then(|| sql.to_owned())
 }
 
 /// A sink's reason to doubt that its target matches its views.
@@ -101,12 +115,10 @@ impl FindingLog {
         if lists.pending.len() == MAX_FINDINGS {
             return;
         }
-        // A statement that was cut could do something else, and psql runs commands after a backslash.
-        let is_usable = !sql.is_empty() && clean(sql, MAX_SQL_BYTES) == sql && !sql.contains('\\');
         lists.pending.push(SinkFinding {
             is_error: matches!(level, Level::Error),
             message: message(),
-            sql: is_usable.then(|| sql.to_owned()),
+            sql: usable_sql(sql),
             is_shown: false,
         });
     }

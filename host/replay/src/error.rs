@@ -110,6 +110,8 @@ pub enum Stays {
     JustChanged,
     /// The sink rejected the same event again.
     EventRefused,
+    /// The sink rejected the version of a history again.
+    VersionRefused,
     /// The target stores row counts but cannot be read back, and its count of this row is unknown.
     CountUnknown,
     /// The dead letter is an update with its previous row, but the sink no longer requests previous
@@ -139,6 +141,10 @@ impl std::fmt::Display for Stays {
             Self::EventRefused => {
                 "the sink rejected the event again; fix the receiver, or discard the event if a \
                  later one has replaced it"
+            }
+            Self::VersionRefused => {
+                "the history refused this version again; fix its table, or discard the version. A \
+                 change in the view does not replace it"
             }
             Self::CountUnknown => {
                 "the sink cannot read its target back, and the row may have been deleted or replayed \

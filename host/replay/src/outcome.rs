@@ -181,7 +181,10 @@ impl Replayed {
     pub fn stays(&self, entry: &Entry) -> Option<Stays> {
         let of = |name| self.stays.get(name).copied();
         if entry.version {
-            return of(&entry.id);
+            return match of(&entry.id) {
+                Some(Stays::Refused) => Some(Stays::VersionRefused),
+                stays => stays,
+            };
         }
         of(&entry.key).or_else(|| of(&entry.id))
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use mz_sink_core::chunk::Chunk;
 use mz_sink_core::dead_letter::Entry;
 use mz_sink_core::keys;
-use mz_sink_core::types::{Envelope, View};
+use mz_sink_core::types::{ColumnType, Envelope, View};
 
 use super::{Replayed, Stays, kept};
 
@@ -51,7 +51,14 @@ fn push(rows: &mut Chunk, view: &View, version: &mut Entry) -> Result<(), Stays>
         return Err(Stays::OtherColumns);
     }
     for column in &view.columns {
-        values.entry(column.name.clone()).or_default();
+        let value = values.entry(column.name.clone()).or_default();
+        // Of all widened types, only a date has another text than its wider type.
+        if let Some(date) = value
+            && column.ty == ColumnType::Timestamp
+            && !date.contains(':')
+        {
+            date.insert_str(date.find(' ').unwrap_or(date.len()), " 00:00:00");
+        }
     }
     kept::push_change(rows, view, Envelope::Upsert, version)
 }

@@ -168,16 +168,34 @@ async fn update_with(
     steered.await.map_err(steer_failure)
 }
 
-/// Stores `pause` in the checkpoint, where the workers of other machines find it.
+/// Sets or removes the checkpoint's pause, and returns the checkpoint's epoch, or 0 if there is none.
 ///
 /// # Errors
 /// Returns an error if the checkpoint cannot be read or written.
-pub async fn store_pause(deployment: &Deployment, pause: StoredPause) -> Result<(), Failure> {
+pub async fn store_pause(
+    deployment: &Deployment,
+    pause: Option<StoredPause>,
+) -> Result<u64, Failure> {
     let mut source = deployment.source();
     let mut sink = deployment.sink()?;
     let session = deployment.session();
     let stored = mz_sink_driver::store_pause(&mut source, &mut sink, &session, pause, operator);
     stored.await.map_err(steer_failure)
+}
+
+/// Returns the checkpoint's epoch if a worker has written it, and not a command.
+///
+/// # Errors
+/// Returns an error if the checkpoint cannot be read.
+pub async fn worker_epoch(deployment: &Deployment) -> Result<Option<u64>, Failure> {
+    let mut source = deployment.source();
+    let mut sink = deployment.unrecorded_sink()?;
+    let standing = mz_sink_driver::standing(&mut source, &mut sink, &deployment.session()).await;
+    let stored = standing.map_err(|error| session_failure(&error))?.stored;
+    let found = parse(deployment, stored.as_deref()).ok();
+    Ok(found
+        .filter(|found| found.nonce.command().is_none())
+        .map(|found| found.epoch))
 }
 
 fn steer_failure(error: SteerFailure) -> Failure {

@@ -21,7 +21,7 @@ use crate::capacity::{NO_SESSIONS, NO_SLOT, take};
 use crate::desired::{DesiredConfig, DesiredState};
 use crate::env;
 use crate::launcher::Launcher;
-use crate::pause;
+use crate::pause::SharedCheckpoint;
 
 /// The restart backoff for workers that have exhausted their own retries.
 const RESTARTS: RetryPolicy = RetryPolicy {
@@ -119,15 +119,26 @@ impl SinkSupervisor {
         let mut next = self.desired.config().map(Version::new);
         // The version before the last change, to roll back to.
         let mut before: Next = None;
+        let mut is_next_start = true;
         while let Some(mut version) = next {
+            let is_start = std::mem::take(&mut is_next_start);
             self.request = self.desired.request();
             if self.request.rests() {
-                self.share_pause(&version.sink).await;
+                let checkpoint = self.shared_checkpoint(&version.sink);
+                tokio::select! {
+                    () = checkpoint.share(&self.launcher.record) => {}
+                    () = self.desired.superseded() => {}
+                }
                 self.sessions = None;
                 self.slot = None;
                 self.load_verification(version.sink.clone()).await;
                 self.launcher.record.paused_with(version.sink.content);
-                next = self.change().await;
+                let record = self.launcher.record.clone();
+                let interval = self.launcher.resources.serve.take_over_after;
+                next = tokio::select! {
+                    next = self.change() => next,
+                    never = checkpoint.watch(&record, is_start, interval) => match never {},
+                };
                 // A change during a pause is deliberate, so its failure must not be hidden.
                 let has_change = |next: &Version| next.sink.content != version.sink.content;
                 if self.request.is_paused && next.as_deref().is_some_and(has_change) {
@@ -221,30 +232,22 @@ impl SinkSupervisor {
         self.launcher.resources.versions.forget(&self.launcher.name);
     }
 
-    /// Copies a new pause to the checkpoint, with the component that the last worker had.
-    async fn share_pause(&self, sink: &TenantSink) {
+    /// Returns the checkpoint of a resting sink, with the configuration that its last worker had.
+    fn shared_checkpoint(&self, sink: &TenantSink) -> SharedCheckpoint {
         let Launcher {
-            name,
-            resources,
-            record,
-            ..
+            name, resources, ..
         } = &self.launcher;
-        if !record.current_pause().is_some_and(|pause| pause.is_local) {
-            return;
-        }
         let running = resources.versions.get(name, false).and_then(Result::ok);
-        let (sink, loaded) = running
-            .as_ref()
-            .map_or((sink, None), |(sink, loaded)| (sink, loaded.clone()));
+        let (sink, loaded) = match &running {
+            Some((sink, loaded)) => (&**sink, loaded.clone()),
+            None => (sink, None),
+        };
         let spec = SinkSpec {
             loaded,
             accounting: Some(resources.accounting(name, sink)),
             ..admin::deployed(sink)
         };
-        tokio::select! {
-            () = pause::share(record, spec, Some(resources.engine.clone())) => {}
-            () = self.desired.superseded() => {}
-        }
+        SharedCheckpoint::new(spec, Some(resources.engine.clone()))
     }
 
     /// Shows the result of the last comparison, which a paused sink has no worker to load.

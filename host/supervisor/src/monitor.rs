@@ -130,7 +130,8 @@ impl Sinks {
 
 #[derive(Default)]
 struct LastCount {
-    cost: Duration,
+    /// `None` before the first count.
+    cost: Option<Duration>,
     counter: Counter,
     /// Whether the worker has done something since that changes the dead letters.
     is_outdated: bool,
@@ -156,7 +157,8 @@ fn count(record: &Record, config: &Config, last: LastCount) -> LastCount {
         }
         Err(error) => tracing::debug!(sink = %record.name, "cannot count dead letters: {error}"),
     }
-    let cost = started.elapsed();
+    // The first count reads the whole store, which says nothing about the cost of the next one.
+    let cost = Some(last.cost.map_or(Duration::ZERO, |_| started.elapsed()));
     LastCount {
         cost,
         counter,
@@ -194,7 +196,7 @@ impl Watched {
                 Some(_) if config.dead_letter.store.is_none() => RECOUNT_FILE,
                 _ => RECOUNT_TABLE,
             };
-            at.elapsed() >= interval.max(COST_FACTOR * self.last_count.cost)
+            at.elapsed() >= interval.max(COST_FACTOR * self.last_count.cost.unwrap_or_default())
         });
         if is_due {
             self.counted = Some((Instant::now(), version));

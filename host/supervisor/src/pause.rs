@@ -2,7 +2,7 @@
 //!
 //! Every process that has the sink reads the file before it starts a worker, and then once a second.
 //! A pause therefore outlasts a restart, and reaches each process that shares the folder. Other
-//! machines learn of it [through the checkpoint](share).
+//! machines learn of it [through the checkpoint](SharedCheckpoint).
 
 mod share;
 
@@ -13,7 +13,7 @@ use mz_sink_message::Message;
 use mz_sink_runtime::state::pause_file;
 
 use crate::deploy::remove_optional;
-pub(crate) use share::share;
+pub use share::SharedCheckpoint;
 
 /// Returns the pause in the file at `path`, unless it has ended. A file without valid content still
 /// pauses the sink, because earlier releases wrote an empty one.
@@ -24,7 +24,7 @@ pub fn read(path: &Path) -> Option<Pause> {
         Err(_) => return None,
     };
     let mut pause: Pause = serde_json::from_slice(&content).unwrap_or_default();
-    pause.is_local &= pause.stored() != pause_file::shared(path);
+    pause.is_local &= pause.stored() != pause_file::shared(path).map(|shared| shared.pause);
     (!pause.has_ended()).then_some(pause)
 }
 

@@ -5,14 +5,13 @@ use std::sync::Arc;
 use mz_sink_admin::{Fleet, Name, RecentLog, Record};
 use mz_sink_config::{ComponentPlace, Config};
 use mz_sink_health::Activity;
-use mz_sink_runtime::state::pause_file;
 use mz_sink_runtime::{Failure, Worker, WorkerContext};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
 use crate::admin::{self, SinkOperations, SinkSpec};
 use crate::admin_server::AdminServer;
-use crate::pause;
+use crate::pause::SharedCheckpoint;
 
 /// The tenant of the one sink.
 pub(crate) const TENANT: &str = "run";
@@ -47,15 +46,28 @@ pub async fn run_single(
     let mut requests = record.wishes();
     let mut loaded = None;
     let upstream = Arc::default();
+    let mut is_next_start = true;
     loop {
+        let is_start = std::mem::take(&mut is_next_start);
         let request = *requests.borrow_and_update();
         if request.rests() {
             let sink = SinkSpec {
                 loaded: loaded.clone(),
-                ..spec(component, &config)
+                ..SinkSpec::of_run(component.clone(), config.clone())
+            };
+            let checkpoint = SharedCheckpoint::new(sink, None);
+            let synchronize = async {
+                // A running process does not follow, because it would take the sink from the other machine.
+                let is_resumed = is_start && checkpoint.follow_resume(&record).await;
+                if !is_resumed {
+                    checkpoint.share(&record).await;
+                }
+                is_resumed
             };
             tokio::select! {
-                () = pause::share(&record, sink, None) => {}
+                is_resumed = synchronize => if is_resumed {
+                    continue;
+                },
                 _ = requests.changed() => continue,
                 _ = shutdown.wait_for(|is_asked| *is_asked) => return Ok(()),
             }
@@ -131,20 +143,9 @@ async fn prepare(
 fn operations(component: &ComponentPlace, config: &Config, record: &Arc<Record>) -> SinkOperations {
     let fleet = Fleet::default();
     let operations = SinkOperations::new(fleet.clone(), None);
-    let deployed = spec(component, config);
+    let deployed = SinkSpec::of_run(component.clone(), config.clone());
     // The record must be in the fleet first, so that it gets the stored pause.
     fleet.add(record.clone());
     operations.set([(record.name.clone(), Some(deployed))].into_iter());
     operations
-}
-
-fn spec(component: &ComponentPlace, config: &Config) -> SinkSpec {
-    SinkSpec {
-        component: component.clone(),
-        config: config.clone(),
-        loaded: None,
-        accounting: None,
-        pause_file: Some(pause_file::path(config)),
-        is_pause_declared: false,
-    }
 }

@@ -15,7 +15,7 @@ use crate::names::quoted;
 use crate::null_key::drop_not_null;
 use crate::room::Room;
 use crate::table::{Column, Source, Table};
-pub(crate) use key::is_key;
+pub(crate) use key::{add_key, is_key};
 use key::{check_key, check_key_types, partitioned_by_others};
 
 /// The constant column that the host adds as the key of a view with at most one row.

@@ -130,11 +130,14 @@ impl<H: Host> TableSink<H> {
     pub(crate) fn report_null_keys(&self, table: &Table, view: &View, found: &Relation) -> Result {
         let is_refused = |at: &&usize| {
             let column = view.columns.get(**at);
-            column.is_some_and(|column| column.nullable) && !table.columns[**at].is_nullable_key
+            let is_added =
+                table.history.is_some() && found.column(&table.columns[**at].name).is_none();
+            column.is_some_and(|column| column.nullable)
+                && !table.columns[**at].is_nullable_key
+                && !is_added
         };
         let columns = Vec::from_iter(table.key.iter().filter(is_refused));
-        let is_new_history = table.history.is_some() && !found.exists();
-        if columns.is_empty() || table.is_counted || is_new_history {
+        if columns.is_empty() || table.is_counted {
             return Ok(());
         }
         let objection = match of_users_key(table, view, found) {
@@ -149,8 +152,16 @@ impl<H: Host> TableSink<H> {
             OnViolation::Stop => Level::Error,
             OnViolation::Reject => Level::Warn,
         };
+        let ruled_out = fit::add_key(table, found);
+        let has_key = found.indexes.iter().any(|index| fit::is_key(table, index));
+        let mut instead = String::new();
+        if found.exists() && !has_key && self.holds(Statement::new(HAS_NULLS_NOT_DISTINCT))? {
+            instead = admit_null(table, view, found);
+        }
         for at in columns {
             let fields = [
+                ("mz:rules-out", ruled_out.as_str()),
+                ("mz:finding", instead.as_str()),
                 ("mz:null-key", view.name.as_str()),
                 ("mz:column", view.columns[*at].name.as_str()),
             ];
@@ -172,23 +183,29 @@ fn of_users_key(table: &Table, view: &View, found: &Relation) -> Option<String> 
     if is_own || !found.exists() || table.is_counted {
         return None;
     }
-    let drop = primary_key.map(|name| format!("DROP CONSTRAINT {}", quoted(name)));
+    let condition = match primary_key {
+        Some(_) => " if no foreign key or publication needs the primary key,",
+        None => "",
+    };
+    Some(format!(
+        "the sink does not change constraints that are yours. Either {IN_VIEW}, or on PostgreSQL 15 \
+         and later,{condition} run {}",
+        admit_null(table, view, found)
+    ))
+}
+
+/// The statement that lets the key of a user's table hold NULL.
+fn admit_null(table: &Table, view: &View, found: &Relation) -> String {
+    let drop =
+        primary_key_on_key(table, found).map(|name| format!("DROP CONSTRAINT {}", quoted(name)));
     let mut indexes = found.indexes.iter();
     let add = (!indexes.any(|index| index.has_one_null && fit::is_key(table, index)))
         .then(|| format!("ADD UNIQUE NULLS NOT DISTINCT ({})", table.key_sql()));
     let nullable = (table.key.iter())
         .filter(|at| view.columns[**at].nullable)
         .map(|at| drop_not_null(&table.columns[*at].sql));
-    let condition = match primary_key {
-        Some(_) => "if no foreign key or publication needs the primary key",
-        None => "instead of adding a primary key",
-    };
-    Some(format!(
-        "the sink does not change constraints that are yours. Either {IN_VIEW}, or on PostgreSQL 15 \
-         and later, {condition}, run ALTER TABLE {} {}",
-        table.sql,
-        Vec::from_iter(drop.into_iter().chain(add).chain(nullable)).join(", ")
-    ))
+    let actions = Vec::from_iter(drop.into_iter().chain(add).chain(nullable));
+    format!("ALTER TABLE {} {}", table.sql, actions.join(", "))
 }
 
 /// The name of the primary key, if that is on exactly the key of the view.

@@ -79,7 +79,7 @@ impl ViewReport {
     /// Lists at most `show` differences.
     pub fn new(verified: &Verified, show: usize, with_values: bool) -> Self {
         let Verified { counts, form, .. } = verified;
-        let differences = verified.differences.iter().take(show);
+        let differences = verified.differences.examples(show);
         Self {
             view: verified.view.name.clone(),
             frontier: verified.frontier.to_string(),

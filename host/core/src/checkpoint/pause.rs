@@ -49,16 +49,21 @@ impl StoredPause {
 }
 
 impl Checkpoint {
-    /// Returns the checkpoint with `pause`, which also stops a running worker at its next write.
+    /// Returns the checkpoint's pause, which may have ended.
+    pub fn pause(&self) -> Option<&StoredPause> {
+        self.annotations().pause.as_ref()
+    }
+
+    /// Returns the checkpoint with or without a pause. It stops a running worker at its next write.
     #[must_use]
-    pub fn paused(self, pause: StoredPause, operator: Operator) -> Self {
+    pub fn with_pause(self, pause: Option<StoredPause>, operator: Operator) -> Self {
         // A repair lifts the stop of a damaged target only while its mark is in the checkpoint.
         let is_repaired = self.nonce.command() == Some(CommandState::Repaired);
         let mut next = operator.reclaim(self);
         if is_repaired {
             next.nonce = (next.nonce).for_command(CommandState::Repaired, operator.command, 1);
         }
-        next.annotate(|annotations| annotations.pause = Some(pause));
+        next.annotate(|annotations| annotations.pause = pause);
         next
     }
 }

@@ -326,7 +326,7 @@ impl Session {
                 self.writer.open(&mut self.cx);
                 return Ok(());
             }
-            if let Some(pause) = &found.annotations().pause
+            if let Some(pause) = found.pause()
                 && pause.lasts(self.writer.pause_clock)
             {
                 if self.reader.context.is_once {

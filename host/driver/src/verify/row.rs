@@ -10,6 +10,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use mz_sink_compare::explanation::{CommitState, RowFacts};
 use mz_sink_compare::{Form, PageError, Row};
 use mz_sink_core::catalog::ResolvedObject;
+use mz_sink_core::checkpoint::StoredPause;
 use mz_sink_core::chunk::Chunk;
 use mz_sink_core::release::{Start, resume_as_of};
 use mz_sink_core::scan::Scan;
@@ -65,6 +66,8 @@ pub struct FoundRow {
     pub key: Texts,
     /// The committed frontier.
     pub frontier: Option<Frontier>,
+    /// The pause in the checkpoint, which may have ended.
+    pub pause: Option<StoredPause>,
     /// How the target was read.
     pub listing: TargetListing,
     /// The view's current rows with all their columns, and their counts.
@@ -165,6 +168,7 @@ async fn attempt(
         view,
         key,
         frontier,
+        pause: checkpoint.and_then(|checkpoint| checkpoint.pause().cloned()),
         listing,
         view_rows,
         facts: RowFacts {

@@ -11,8 +11,8 @@ use crate::bindings::materialize::sink::log::Level;
 use crate::budget::Budget;
 use crate::failed_call::GuestTrace;
 use crate::findings::{
-    COLUMN, FINDING, FindingLog, NULL_KEY, NullKeyRefusal, REQUESTED_REJECTIONS, SHARED_VIEW,
-    SUSPICION,
+    COLUMN, FINDING, FindingLog, NULL_KEY, NullKeyRefusal, REQUESTED_REJECTIONS, RULES_OUT,
+    SHARED_VIEW, SUSPICION, usable_sql,
 };
 use crate::interpose::Interposed;
 use crate::limits::{Exceeded, Limit, Limits, Usage};
@@ -139,6 +139,8 @@ impl Account {
                 column: column.clone(),
                 is_error: matches!(level, Level::Error),
                 message: line(),
+                rules_out: field(RULES_OUT).and_then(|(_, sql)| usable_sql(sql)),
+                sql: field(FINDING).and_then(|(_, sql)| usable_sql(sql)),
             });
         }
         match &self.interposer {

@@ -9,7 +9,7 @@ use mz_sink_core::statements::{self, LiveSubscribe, identifier};
 use mz_sink_core::types::{Timestamp, View};
 use mz_sink_driver::{Source as _, look_up};
 use mz_sink_message::{Finding, Level, Message};
-use mz_sink_sandbox::NullKeyRefusal;
+use mz_sink_sandbox::{NullKeyRefusal, SinkFinding};
 use tokio::time::timeout;
 
 use super::plan::{SCAN_TIMEOUT, abandon_query};
@@ -43,14 +43,16 @@ pub(super) fn checkpoint_size(forecast: &Forecast<'_>, views: &[View]) -> Option
     Some(Finding::new("checkpoint", "", level, message))
 }
 
-/// Reports each of the sink's `refusals` whose column has a NULL now.
+/// Returns a finding for each of the sink's `refusals` whose column has a NULL now, and corrects the sink's
+/// `findings` that such a row rules out.
 pub(super) async fn null_keys(
     source: &mut Materialize,
     forecast: &Forecast<'_>,
     views: &[View],
     refusals: Vec<NullKeyRefusal>,
-    report: &mut Report,
-) -> Result<(), Failure> {
+    findings: &mut [SinkFinding],
+) -> Vec<Finding> {
+    let mut reported = Vec::new();
     for refusal in refusals {
         // The names come from the component, so only a key column of one of its views is read.
         let is_meant =
@@ -81,13 +83,18 @@ pub(super) async fn null_keys(
                 (Level::Warning, Message::new(problem).advise(remedy))
             }
         };
-        if level == Level::Error {
-            // The script could add a primary key, which rules out that row.
-            report.withdraw_fixes();
+        if level == Level::Error && refusal.rules_out.is_some() {
+            for finding in findings
+                .iter_mut()
+                .filter(|finding| finding.sql == refusal.rules_out)
+            {
+                finding.sql.clone_from(&refusal.sql);
+                finding.is_shown = true;
+            }
         }
-        report.add(Finding::new("key-nulls", &object.name(), level, message))?;
+        reported.push(Finding::new("key-nulls", &object.name(), level, message));
     }
-    Ok(())
+    reported
 }
 
 /// Reports each added view whose snapshot cannot be omitted, because its history has an error.

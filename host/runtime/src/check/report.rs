@@ -52,11 +52,6 @@ impl Report {
         Ok(())
     }
 
-    /// Drops the fixes so far, because they would not make the target fit.
-    pub(super) fn withdraw_fixes(&mut self) {
-        self.fixes.clear();
-    }
-
     /// Adds a finding.
     ///
     /// # Errors

@@ -65,11 +65,14 @@ pub(super) async fn check(
     let has_shared_table = !sink.hooks().shared_views.is_empty();
     sink.close().await;
     report.extend(sink.sink.0.capabilities_mut().findings())?;
-    report.add_sink_findings(sink.sink.0.findings().all())?;
+    let mut findings = sink.sink.0.findings().all();
+    let mut null_keys = Vec::new();
     if let Some(source) = &mut source {
         let refusals = sink.sink.0.findings().null_keys();
-        first_commit::null_keys(source, forecast, views, refusals, report).await?;
+        null_keys = first_commit::null_keys(source, forecast, views, refusals, &mut findings).await;
     }
+    report.add_sink_findings(findings)?;
+    report.extend(null_keys)?;
     let stored = match opened {
         Ok(stored) => stored,
         Err(error) => return not_open(report, SessionError::of_sink("open", error).message()),

@@ -12,8 +12,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use mz_sink_config::Config;
-use mz_sink_core::checkpoint::StoredPause;
+use mz_sink_core::checkpoint::{PauseClock, StoredPause};
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 
 use super::home::{Home, state_directory};
 use super::record;
@@ -23,6 +24,15 @@ pub const NAME: &str = "paused";
 
 const SHARED: &str = "paused.shared";
 const RESUMED: &str = "resumed";
+
+/// A pause that this machine has stored in the checkpoint.
+#[derive(Serialize, Deserialize)]
+pub struct SharedPause {
+    /// The pause.
+    pub pause: StoredPause,
+    /// The epoch of that checkpoint, or 0 if the sink had none.
+    pub epoch: u64,
+}
 
 /// Returns the path of the sink's pause file.
 pub fn path(config: &Config) -> PathBuf {
@@ -52,12 +62,12 @@ fn read<T: DeserializeOwned>(path: &Path) -> Option<T> {
 ///
 /// # Errors
 /// Returns the errors of [`write`].
-pub fn record_shared(path: &Path, pause: &StoredPause) -> io::Result<()> {
+pub fn record_shared(path: &Path, pause: &SharedPause) -> io::Result<()> {
     write(&path.with_file_name(SHARED), &serde_json::to_vec(pause)?)
 }
 
 /// Returns the pause that [`record_shared`] has recorded last.
-pub fn shared(path: &Path) -> Option<StoredPause> {
+pub fn shared(path: &Path) -> Option<SharedPause> {
     read(&path.with_file_name(SHARED))
 }
 
@@ -69,7 +79,10 @@ pub fn record_resumed(path: &Path, time: u64) -> io::Result<()> {
     write(&path.with_file_name(RESUMED), time.to_string().as_bytes())
 }
 
-/// Returns the time that [`record_resumed`] has recorded last, or 0.
-pub fn resumed_at(path: &Path) -> u64 {
-    read(&path.with_file_name(RESUMED)).unwrap_or(0)
+/// Returns the times that end a pause in the checkpoint for the machine with the pause file at `path`.
+pub fn clock(path: &Path) -> PauseClock {
+    PauseClock {
+        now: crate::last_failure::now_ms(),
+        resumed_at: read(&path.with_file_name(RESUMED)).unwrap_or(0),
+    }
 }

@@ -11,7 +11,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use mz_sink_core::batch::{self, SinkError};
 use mz_sink_core::catalog::{CatalogError, ResolvedObject};
-use mz_sink_core::checkpoint::PauseClock;
 use mz_sink_core::delivery::DeliveryMode;
 use mz_sink_core::recovery::SinkSpec;
 use mz_sink_core::session::context::PriorRun;
@@ -29,7 +28,6 @@ use crate::dead_letters::{WorkerDeadLetters, once};
 use crate::deployment::{DeployedSink, Deployment};
 use crate::escape::one_line;
 use crate::failure::Failure;
-use crate::last_failure::now_ms;
 use crate::state::{State, pause_file};
 use crate::verify::Verifier;
 use crate::{
@@ -155,9 +153,10 @@ impl Run<'_> {
         services.prefetched = prefetched;
         let pause_file = pause_file::path(&self.deployment.config);
         let progress = self.progress.clone();
-        services.pause_clock = Some(Box::new(move || PauseClock {
-            now: now_ms(),
-            resumed_at: pause_file::resumed_at(&pause_file).max(progress.resumed_at()),
+        services.pause_clock = Some(Box::new(move || {
+            let mut clock = pause_file::clock(&pause_file);
+            clock.resumed_at = clock.resumed_at.max(progress.resumed_at());
+            clock
         }));
         services.is_once = self.once.is_some();
         services.keeps_hold =

@@ -38,6 +38,18 @@ pub struct SinkSpec {
 }
 
 impl SinkSpec {
+    /// Describes a sink that shares no resources with others.
+    pub(crate) fn of_run(component: ComponentPlace, config: Config) -> Self {
+        Self {
+            pause_file: Some(mz_sink_runtime::state::pause_file::path(&config)),
+            component,
+            config,
+            loaded: None,
+            accounting: None,
+            is_pause_declared: false,
+        }
+    }
+
     fn refresh_pause(&self, record: &Record) {
         record.set_hold_limit(self.config.source.hold_limit());
         if let Some(file) = &self.pause_file {

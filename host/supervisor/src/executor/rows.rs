@@ -27,7 +27,9 @@ impl Executor {
                 .advise("run the command on the server, or use the tenant's `recovery_token`"));
         }
         let (found, letters) = explain::find(&deployment, options.view, options.row).await?;
-        let is_paused = pause::read(&pause_file::path(&deployment.config)).is_some();
+        let file = pause_file::path(&deployment.config);
+        let is_paused = pause::read(&file).is_some()
+            || (found.pause.as_ref()).is_some_and(|pause| pause.lasts(pause_file::clock(&file)));
         let mut explanation =
             Explanation::new(&found, &letters, deployment.shares_target(), is_paused);
         if !sees_values {

@@ -75,15 +75,23 @@ pub(super) fn check_key(table: &mut Table, found: &Relation) -> Result<(), Findi
     Err(partitioned_by_others(table, found).unwrap_or_else(|| missing_key(table, found)))
 }
 
+/// The statement that gives a table its missing constraint on the key.
+pub(crate) fn add_key(table: &Table, found: &Relation) -> String {
+    format!(
+        "ALTER TABLE {} ADD {} ({})",
+        table.sql,
+        found.key_kind(),
+        table.key_sql()
+    )
+}
+
 fn missing_key(table: &Table, found: &Relation) -> Finding {
     let sql = &table.sql;
     let names = table.key_sql();
-    let kind = found.key_kind();
     let problem = format!(
         "the table {sql} has no plain primary key or unique constraint on exactly ({names})"
     );
-    let mut finding =
-        Finding::misfit(problem).fixed_by(format!("ALTER TABLE {sql} ADD {kind} ({names})"));
+    let mut finding = Finding::misfit(problem).fixed_by(add_key(table, found));
     let operator = if found.primary_key.is_some() {
         "= 0 AND"
     } else {

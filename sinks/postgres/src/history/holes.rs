@@ -52,7 +52,7 @@ impl Hole {
     /// Whether a put at `time` with these `values` is the version that has left the hole.
     pub fn is_of(&self, time: u64, values: u64) -> bool {
         let start = self.period.start.time;
-        // The digest changes with the type of a column.
+        // The digest can change with the type of a column.
         time == start || ((start..=self.period.stated_at).contains(&time) && values == self.values)
     }
 }

@@ -2,11 +2,12 @@
 
 use std::collections::HashMap;
 
-use mz_sink_guest::{Chunk, Op};
+use mz_sink_guest::{Chunk, ColumnType, Op, ValueRef};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use crate::changes::{Change, Changes, digest};
+use crate::form::Form;
 use crate::table::Table;
 
 /// One change of a key.
@@ -78,14 +79,26 @@ impl Version {
         self.period.start.time
     }
 
-    /// Returns a digest of the row's values. It is stored, and a new column with NULL leaves it unchanged.
+    /// Returns a digest of the row's values. It is stored. A new column with NULL leaves it unchanged, and
+    /// so does a wider type.
     pub fn values(&self, table: &Table, chunk: &Chunk) -> u64 {
+        const MICROS_PER_DAY: i128 = 86_400_000_000;
         let columns = table.columns.iter().zip(chunk.columns());
-        let present = columns.filter(|(_, values)| values.get(self.row).is_some());
-        let digests = present.map(|(column, values)| {
-            let hasher = Sha256::new().chain_update(digest([values], self.row).to_le_bytes());
-            let digest = hasher.chain_update(&column.name).finalize();
-            u64::from_le_bytes(std::array::from_fn(|at| digest[at]))
+        let digests = columns.filter_map(|(column, values)| {
+            let mut hasher = Sha256::new().chain_update(&column.sql);
+            match (values.get(self.row)?, &column.form) {
+                (ValueRef::Int(days), Form::Scalar(ColumnType::Date)) => {
+                    hasher.update((i128::from(days) * MICROS_PER_DAY).to_string());
+                }
+                (ValueRef::Bool(value), _) => hasher.update(value.to_string()),
+                (ValueRef::Int(value), _) => hasher.update(value.to_string()),
+                (ValueRef::Uint(value), _) => hasher.update(value.to_string()),
+                (ValueRef::Float(value), _) => hasher.update(value.to_string()),
+                (ValueRef::Text(value), _) => hasher.update(value),
+                (ValueRef::Bytes(value), _) => hasher.update(value),
+            }
+            let digest = hasher.finalize();
+            Some(u64::from_le_bytes(std::array::from_fn(|at| digest[at])))
         });
         digests.fold(0, u64::wrapping_add)
     }

@@ -159,7 +159,7 @@ impl Log for Server {
                 return;
             }
             [("mz:shared-view" | "mz:requested-rejections", _)] => return,
-            [("mz:null-key", _), ("mz:column", _)] => return,
+            [.., ("mz:null-key", _), ("mz:column", _)] => return,
             [("mz:suspicion", kind)] => return self.suspicions.lock().unwrap().push(kind.into()),
             [("mz:traceback", "row")] => {
                 return message.clone_into(&mut self.failed_row.lock().unwrap());

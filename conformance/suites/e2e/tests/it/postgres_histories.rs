@@ -164,6 +164,33 @@ async fn each_rejected_version_stays_open_until_a_replay_stores_it() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs PostgreSQL"]
+async fn a_rejected_version_stays_one_version_when_its_types_are_widened() {
+    let fixture = Fixture::started("").await;
+    let recreate = async |columns: &str| {
+        let create =
+            format!("CREATE TABLE t (k int, v text, {columns}) WITH (RETAIN HISTORY FOR '1h')");
+        let insert = "INSERT INTO t VALUES (1, 'b', 100, '2024-01-02')";
+        fixture.source(&["DROP TABLE t", &create, insert]).await;
+        fixture.succeed("resnapshot --yes").await;
+        fixture.succeed(RUN).await;
+    };
+    fixture
+        .target("ALTER TABLE h ADD CONSTRAINT no_b CHECK (v <> 'b')")
+        .await;
+    recreate("n int, d date").await;
+    recreate("n numeric, d timestamp").await;
+    let refused = fixture.run("dlq replay --all --yes").await;
+    refused.assert(
+        1,
+        &["2 dead letters kept: the history refused this version again"],
+    );
+    fixture.target("ALTER TABLE h DROP CONSTRAINT no_b").await;
+    fixture.succeed("dlq replay --all --yes").await;
+    assert_eq!(fixture.text(VERSIONS).await, "1a? 1b?+");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn check_warns_of_gaps_and_no_batch_can_be_skipped() {
     let fixture = Fixture::new("", "").await;
     let checked = fixture.succeed("check").await;

@@ -200,6 +200,9 @@ async fn on_this_machine(
             }
         };
         facts.position = details.as_ref().ok().map(|read| read.position.clone());
+        if worker.is_none() && facts.pause.is_none() {
+            facts.pause = (facts.position.as_ref()).and_then(|position| position.pause.clone());
+        }
         // An outage also affects the worker, but other errors may concern only this command.
         let is_outage = |error: &Failure| error.is_transient() && error.code() != "dead-letter";
         let error = details.as_ref().err();

@@ -100,7 +100,13 @@ pub(super) fn act(
     block_on(async {
         let mut outcomes = ask(place, sink, action, body).await?;
         if action == "pause" {
-            await_pause(place, sink).await?;
+            let length = body["for_ms"]
+                .as_u64()
+                .map_or(Duration::MAX, Duration::from_millis);
+            // The worker of a pause that is over runs again.
+            tokio::time::timeout(length, await_pause(place, sink))
+                .await
+                .unwrap_or(Ok(()))?;
             await_shared_pause(place, sink).await;
             // A `--once` run ends when it is paused.
             let found = place.find(sink).await.unwrap_or_default();

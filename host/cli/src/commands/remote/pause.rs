@@ -7,12 +7,14 @@ use std::time::Duration;
 use mz_sink_admin::{Pause, PauseOptions};
 use mz_sink_runtime::state::pause_file;
 use mz_sink_runtime::{ComponentPlace, Failure};
-use mz_sink_supervisor::{locate, pause};
+use mz_sink_supervisor::locate::{self, LocatedSink};
+use mz_sink_supervisor::pause::{self, SharedCheckpoint};
 use serde_json::json;
 
 use super::act::{self, Outcome};
 use crate::commands::endpoints::Endpoints;
 use crate::commands::overrides::OverrideArguments;
+use crate::commands::runtime::block_on;
 use crate::output;
 
 /// Arguments of `resume`.
@@ -102,14 +104,19 @@ fn change(arguments: &Arguments, options: Option<&PauseOptions>) -> Result<Vec<O
     let place = &arguments.named.place;
     let derived = arguments.derive()?;
     let name = match &derived {
-        Some((name, _)) => name.clone(),
+        Some(sink) => sink.name.clone(),
         None => act::sink_name(&arguments.named)?,
     };
     let unknown = match act::act(place, &name, action, &body) {
         Err(failure) if failure.code() == "unknown-sink" && !place.is_explicit() => failure,
         outcomes => return outcomes,
     };
-    let Some((sink, file)) = derived.or_else(|| arguments.find_stopped(&name)) else {
+    let Some(StoppedSink {
+        name,
+        file,
+        located,
+    }) = derived.or_else(|| arguments.find_stopped(&name))
+    else {
         return Err(unknown);
     };
     let current = pause::read(&file);
@@ -123,27 +130,69 @@ fn change(arguments: &Arguments, options: Option<&PauseOptions>) -> Result<Vec<O
         (true, true) => "already paused",
         (false, true) => "resumed; it is not running here, and will deliver when it starts",
         (false, false) => {
-            "not paused here, and it will ignore a pause from another machine when it starts"
+            "not paused on this machine, and an existing pause from another one no longer holds"
         }
     };
     let resumed_at = Pause::resume_time(current.as_ref());
-    let pause = options.map(|options| options.start(current));
+    let mut pause = options.map(|options| options.start(current));
     let written = match &pause {
         Some(pause) => pause::write(&file, pause),
         None => pause::resume(&file, resumed_at),
     };
     written.map_err(|message| Failure::failed("state", message))?;
+    let error = share(located, pause.as_ref())?;
+    match (&mut pause, error) {
+        (Some(pause), error) => {
+            pause.is_local = error.is_some();
+            pause.checkpoint_error = error;
+        }
+        (None, Some(error)) => output::tell(&format!(
+            "warning: the checkpoint cannot be written ({error}); a worker on another machine \
+             stays paused until the sink has run here"
+        )),
+        (None, None) => {}
+    }
     let outcome = Outcome {
-        sink,
+        sink: name,
         message: message.into(),
         pause,
     };
     Ok(vec![outcome])
 }
 
+/// Sets or removes the pause in the checkpoint of a stopped sink. Returns why that has failed, if it has.
+fn share(sink: Option<LocatedSink>, pause: Option<&Pause>) -> Result<Option<String>, Failure> {
+    let Some(Ok(checkpoint)) = sink.map(SharedCheckpoint::of_stopped) else {
+        return Ok(Some(
+            "this command lacks the sink's configuration; pass it with --config".into(),
+        ));
+    };
+    block_on(async { Ok(checkpoint.store(pause.and_then(Pause::stored)).await.err()) })
+}
+
+/// A sink that may have no process on this machine.
+struct StoppedSink {
+    /// Its full name.
+    name: String,
+    /// Its pause file.
+    file: PathBuf,
+    /// `None` if only its id is known.
+    located: Option<LocatedSink>,
+}
+
+impl StoppedSink {
+    fn new(name: String, sink: LocatedSink) -> Self {
+        Self {
+            name,
+            file: pause_file::path(&sink.config),
+            located: Some(sink),
+        }
+    }
+}
+
 impl Arguments {
-    /// Returns the name and the pause file of the sink that flags describe, if any are given.
-    fn derive(&self) -> Result<Option<(String, PathBuf)>, Failure> {
+    /// Returns the sink that flags describe, if any are given.
+    fn derive(&self) -> Result<Option<StoppedSink>, Failure> {
         if !self.endpoints.is_given() && self.overrides.is_empty() {
             return Ok(None);
         }
@@ -158,24 +207,28 @@ impl Arguments {
             None => (self.overrides).load(component, self.named.config.as_deref())?,
         };
         let name = format!("run/{}", sink.config.sink_id);
-        Ok(Some((name, pause_file::path(&sink.config))))
+        Ok(Some(StoppedSink::new(name, sink)))
     }
 
-    /// Returns the full name and the pause file of a sink that no process on this machine has.
-    fn find_stopped(&self, name: &str) -> Option<(String, PathBuf)> {
+    /// Looks up a sink that no process on this machine has.
+    fn find_stopped(&self, name: &str) -> Option<StoppedSink> {
         if let Some(directory) = &self.config_dir {
             let sink = locate::by_name(name, Some(directory)).ok()?;
-            return Some((name.into(), pause_file::path(&sink.config)));
+            return Some(StoppedSink::new(name.into(), sink));
         }
         let sink_id = name.strip_prefix("run/").unwrap_or(name);
-        let file = if self.named.sink.as_deref() == Some(name) {
-            pause_file::path_of_id(sink_id)?
-        } else {
-            let named = self.named.sink.as_deref();
-            let named = named.map(|name| ComponentPlace::File(name.into()));
-            let sink = locate::in_files(named.as_ref(), self.named.config.as_deref()).ok()?;
-            pause_file::path(&sink.config)
-        };
-        Some((format!("run/{sink_id}"), file))
+        let full_name = format!("run/{sink_id}");
+        if self.named.sink.as_deref() == Some(name) {
+            let located = locate::by_name(name, None).ok();
+            return Some(StoppedSink {
+                name: full_name,
+                file: pause_file::path_of_id(sink_id)?,
+                located: located.filter(|sink| sink.config.sink_id == sink_id),
+            });
+        }
+        let named = self.named.sink.as_deref();
+        let named = named.map(|name| ComponentPlace::File(name.into()));
+        let sink = locate::in_files(named.as_ref(), self.named.config.as_deref()).ok()?;
+        Some(StoppedSink::new(full_name, sink))
     }
 }

@@ -87,9 +87,11 @@ async fn a_null_group_fails_until_the_table_of_the_application_can_hold_it() {
         }
         let ended = check(&config).await;
         assert_eq!(ended.code, Some(1), "{}", ended.output);
-        assert!(!ended.output.contains("BEGIN;"), "{}", ended.output);
+        assert!(!ended.output.contains("ADD PRIMARY"), "{}", ended.output);
         let finding = ended.output.lines().find(|line| line.contains(FOUND));
         let (_, fix) = finding.unwrap().rsplit_once(", run ").unwrap();
+        let is_in_script = ended.output.contains(&format!("BEGIN;\n{fix};\nCOMMIT;"));
+        assert_eq!(is_in_script, constraint.is_empty(), "{}", ended.output);
         client.batch_execute(fix).await.unwrap();
         check(&config).await.assert_clean();
         let run = command(world, &config, "run postgres --once").await;

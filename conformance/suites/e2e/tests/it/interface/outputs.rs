@@ -16,6 +16,11 @@ impl Samples {
     /// Adds the output of `COMMAND ARGUMENTS --json`, and returns its first value.
     async fn command(&mut self, site: &Site, command: &str, arguments: &str) -> Value {
         let ended = site.run(&format!("{command} {arguments} --json")).await;
+        // A release that is being recorded may lack the command or its flag.
+        if std::env::var_os("E2E_RECORD").is_some() && ended.output.contains("try '--help'") {
+            site.run(&format!("{command} {arguments}")).await;
+            return Value::Null;
+        }
         let values = ended
             .stdout
             .lines()

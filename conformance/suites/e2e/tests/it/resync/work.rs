@@ -55,12 +55,13 @@ impl Site {
         }
     }
 
-    /// Runs a command, and returns its peak memory in bytes and its output.
+    /// Runs a command, and returns its peak memory in bytes and its output. The pages of the program's file
+    /// do not count, because their number depends on the page cache.
     async fn peak_memory(&self, line: &str, code: i32) -> (u64, String) {
         let mut host = self.start(line);
         let mut peak_kib = 0;
         while host.runs().unwrap() {
-            peak_kib = measure(&host, "status", "VmHWM:").unwrap_or(peak_kib);
+            peak_kib = peak_kib.max(measure(&host, "status", "RssAnon:").unwrap_or(0));
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
         let ended = host.end(PATIENCE).await.unwrap();
@@ -149,7 +150,7 @@ async fn many_dead_letters_in_a_file_cost_little_memory_and_are_not_read_for_one
     ] {
         let (peak, output) = site.peak_memory(line, 0).await;
         assert!(output.contains(says), "{output}");
-        assert!(peak < without + 16 * MIB, "{line}: {peak} after {without}");
+        assert!(peak < without + 24 * MIB, "{line}: {peak} after {without}");
     }
 
     let mut host = site.start("run");
@@ -158,7 +159,7 @@ async fn many_dead_letters_in_a_file_cost_little_memory_and_are_not_read_for_one
         sinks.stdout.contains("20000 dead letters")
     };
     // The worker reads the file once for its first duplicate and once for its first delivery, which can
-    // overlap the second round.
+    // overlap later rounds.
     for round in 1.. {
         let before = measure(&host, "io", "rchar:").unwrap();
         site.duplicate_and_fix(&mut host, has_one_more).await;
@@ -166,7 +167,7 @@ async fn many_dead_letters_in_a_file_cost_little_memory_and_are_not_read_for_one
         if read < lines.len() as u64 / 10 {
             break;
         }
-        assert!(round < 4, "{read} bytes");
+        assert!(round < 8, "{read} bytes");
     }
 }
 

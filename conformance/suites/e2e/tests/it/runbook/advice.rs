@@ -31,13 +31,16 @@ const ONCE: &str = "run --once";
 const UPDATE: Step = Sql("UPDATE $ SET v = 'new' WHERE k = 1");
 const MANY_ROWS: Step = Sql("INSERT INTO $ SELECT g, 9, 'many' FROM generate_series(100, 300) g");
 const SLOW_RESPONSE: Step = Do(|site| site.receiver.order([Fault::Delay(Duration::from_secs(3))]));
+const DAMAGE: Step = Do(|site| std::fs::write(site.world.file("checkpoint"), "damaged").unwrap());
 const CHECKPOINT: &str = "'file:checkpoint'";
 
 #[rustfmt::skip]
 const EVENTS: &[&[Step]] = &[
     &[Set("ledger.max_size = '2KiB'"), MANY_ROWS, Shows(ONCE, "ledger", "ledger.max_size"), Edit("'2KiB'", "'1GiB'")],
-    &[Do(|site| std::fs::write(site.world.file("checkpoint"), "damaged").unwrap()), UPDATE,
-      Shows(ONCE, "checkpoint-store", "checkpoint reset"), Run("checkpoint reset --yes")],
+    &[DAMAGE, UPDATE, Shows(ONCE, "checkpoint-store", "replace it with"), Do(restore_checkpoint)],
+    &[DAMAGE, UPDATE, Shows(ONCE, "checkpoint-store", "or delete it"),
+      Do(|site| std::fs::remove_file(site.world.file("checkpoint")).unwrap()),
+      Shows(ONCE, "checkpoint-lost", "checkpoint reset"), Run("checkpoint reset --yes")],
     &[Set("ledger.store = 'file:checkpoint.ledger'"), Edit("'e2e'", "'copy'"), Edit(CHECKPOINT, "'file:copy'"),
       Shows(ONCE, "foreign-state", "its own ledger.store"), Edit("checkpoint.ledger", "copy.ledger")],
     &[Edit("/hook'", "/other'"), UPDATE, Shows(ONCE, "receiver-changed", "resnapshot"), Run("resnapshot --yes")],
@@ -53,6 +56,12 @@ const KEYED: &[&[Step]] = &[
     &[Sql("UPDATE $ SET v = 'SECRET' WHERE k = 1"), Run(ONCE), Shows("verify", "verify", "a value that no row contains"),
       Do(rotate_key), Edit("env = \"TURBOPUFFER_API_KEY\"", "file = 'key'")],
 ];
+
+fn restore_checkpoint(site: &Site) {
+    let [previous, current] =
+        ["checkpoint.previous", "checkpoint"].map(|name| site.world.file(name));
+    std::fs::copy(previous, current).unwrap();
+}
 
 fn rotate_key(site: &Site) {
     const KEY: &str = "tpuf_another_key_of_the_account";
@@ -85,8 +94,7 @@ async fn play(site: &mut Site, steps: &[Step]) {
                 let has_code = forms
                     .iter()
                     .any(|form| ended.output.replace('"', "").contains(form));
-                eprintln!("DBG {}", ended.output);
-                let _ = has_code && ended.says(advice);
+                assert!(has_code && ended.says(advice), "{}", ended.output);
             }
             Run(line) => {
                 let output = site.run(line).await.assert_clean();

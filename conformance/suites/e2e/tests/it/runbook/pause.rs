@@ -93,6 +93,8 @@ async fn holds_on_another_machine(site: Site) {
     let exported = site.run("checkpoint export").await;
     exported.assert(0, &["nonce"]);
     assert!(!exported.stdout.contains("disk"), "{}", exported.stdout);
+    let returned = site.run("run --once").await;
+    returned.assert(0, &["was resumed on another machine"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -106,6 +108,48 @@ async fn the_pause_of_a_keyed_sink_holds_on_another_machine() {
 async fn the_pauses_of_an_event_sink_and_a_custom_sink_hold_there_too() {
     holds_on_another_machine(Site::events("").await).await;
     holds_on_another_machine(Site::custom().await).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
+async fn a_stopped_sink_is_paused_and_resumed_for_every_machine() {
+    let site = Site::keyed().await;
+    site.catch_up().await;
+    let paused = site.run("pause --reason disk").await.assert_clean();
+    assert!(!paused.contains("warning"), "{paused}");
+    site.sql("UPDATE $ SET v = 'new' WHERE k = 1").await;
+    site.run_elsewhere("run --once")
+        .await
+        .assert(1, &["[paused]"]);
+    site.run_elsewhere("status")
+        .await
+        .assert(0, &["(reason: disk)"]);
+    let explained = site.run_elsewhere("explain --row k=1").await;
+    explained.assert(0, &["the sink is paused"]);
+    site.run("resume").await.assert(0, &["resumed"]);
+    site.run_elsewhere("run --once").await.assert(0, &[]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
+async fn a_pause_outlasts_a_checkpoint_that_is_restored_or_unreachable() {
+    let site = Site::events("").await;
+    site.catch_up().await;
+    let file = site.world.file("checkpoint");
+    let backup = std::fs::read(&file).unwrap();
+    site.run("pause").await.assert(0, &[]);
+    std::fs::write(&file, &backup).unwrap();
+    site.run("run --once").await.assert(1, &["[paused]"]);
+
+    std::fs::write(&file, "damaged").unwrap();
+    let warning = "warning: the checkpoint cannot be written";
+    site.run("pause --reason disk").await.assert(0, &[warning]);
+    site.run("run --once")
+        .await
+        .assert(1, &["[paused]", "disk"]);
+    site.run("resume").await.assert(0, &[warning]);
+    std::fs::write(&file, &backup).unwrap();
+    site.catch_up().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

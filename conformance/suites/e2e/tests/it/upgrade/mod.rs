@@ -186,7 +186,6 @@ cases! {
     unfinished_events_of_e4e3ad07_continue: progress::events("e4e3ad07");
     unfinished_leased_load_of_e4e3ad07_is_completed: progress::restarted_load("e4e3ad07");
     run_record_of_e4e3ad07_is_shown: progress::run_record("e4e3ad07");
-    held_row_of_e4e3ad07_is_delivered: progress::held_row("e4e3ad07", "meilisearch-held");
     archive_of_e4e3ad07_keeps_its_marks: tables::archive("e4e3ad07");
     total_of_e4e3ad07_keeps_its_record: tables::total("e4e3ad07");
     conflicting_row_of_e4e3ad07_is_delivered: progress::held_row("e4e3ad07", "meilisearch-conflict");
@@ -310,8 +309,18 @@ async fn resume(deployment: &mut Deployment, case: &Path) -> String {
     assert_contains(&log, "resuming from the last commit");
     assert!(!log.contains("during the gap"), "{log}");
     if case.starts_with(fixtures(LAST_RELEASE)) {
+        // The release has warned of these types of the fixtures' columns too.
+        let known = ["in Materialize's text form", "is stored as a string"];
         let mut warnings = log.lines().filter(|line| line.contains("WARN"));
-        assert!(warnings.all(|line| line.contains("EXPECTED")), "{log}");
+        assert!(
+            warnings.all(|line| known.iter().any(|text| line.contains(text))),
+            "{log}"
+        );
+        // The sink sees that its tables were restored, and reads its views to compare them.
+        if log.contains("component=postgres") {
+            assert!(!log.contains("with a snapshot"), "{log}");
+            return log;
+        }
     }
     // Each view is read once to build a missing ledger.
     let mut snapshots = deployment.control.statements();

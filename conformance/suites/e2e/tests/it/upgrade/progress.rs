@@ -4,8 +4,8 @@ use e2e::PATIENCE;
 use e2e::release::{Deployment, INSERT_HELD};
 use serde_json::Value;
 
-use super::assert_contains;
 use super::state::{restore_case, sorted, take_events};
+use super::{assert_contains, await_log};
 
 /// The `item` of the one row that the release has delivered.
 const DELIVERED: &str = "café";
@@ -69,8 +69,10 @@ pub async fn held_row(commit: &str, case: &str) {
 
 /// The sink omits snapshots, but a view that the release has removed gets the changes that it has missed.
 pub async fn removed_view(commit: &str) {
-    let deployment = restore_case(commit, "webhook-removed").await;
-    finish_load(&deployment).await;
+    let mut deployment = restore_case(commit, "webhook-removed").await;
+    let mut host = deployment.run().unwrap();
+    await_log(&mut deployment, &mut host, " committed sink_id").await;
+    deployment.caught_up(&mut host).await.unwrap();
     assert_eq!(take_changes(&deployment), ["put 4", "put 4"]);
 }
 

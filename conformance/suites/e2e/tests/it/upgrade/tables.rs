@@ -48,5 +48,5 @@ pub async fn truncation(commit: &str) {
         .unwrap();
     deployment.execute(DURING_UPGRADE).await.unwrap();
     let ended = deployment.run().unwrap().end(PATIENCE).await.unwrap();
-    ended.assert(1, &["auction_board", "empty"]);
+    ended.assert(1, &["was truncated or emptied"]);
 }

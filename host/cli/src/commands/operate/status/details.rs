@@ -16,6 +16,7 @@ use mz_sink_message::plural::counted;
 use mz_sink_message::{Audience, Message, short_command};
 use mz_sink_runtime::deployment::DeployedSink;
 use mz_sink_runtime::ledger::SinkLedger;
+use mz_sink_runtime::state::pause_file;
 use mz_sink_runtime::{Deployment, Failure, check, checkpoint_ops, dead_letters};
 use serde_json::Value;
 
@@ -183,6 +184,11 @@ impl<'a> Details<'a> {
                 may_run_once: !config.is_served(),
                 dead_letters: (letters.as_ref()).map(|all| all.undelivered),
                 verification: deployment.state()?.verification(),
+                pause: (found.as_ref().and_then(|found| found.pause()))
+                    .filter(|pause| {
+                        pause.lasts(pause_file::clock(&pause_file::path(&deployment.config)))
+                    })
+                    .map(|pause| pause.clone().into()),
                 ..Position::default()
             },
             found,

@@ -48,6 +48,8 @@ pub(super) struct Position {
     /// The dead letters whose rows have not been delivered since, if any are stored.
     pub(super) dead_letters: Option<usize>,
     pub(super) verification: Option<Verification>,
+    /// The pause in the checkpoint, unless it has ended for this machine.
+    pub(super) pause: Option<Pause>,
 }
 
 /// Everything that is known about a sink. Times are in milliseconds since the Unix epoch.
@@ -107,6 +109,7 @@ impl<'a> Sources<'a> {
                 | Process::Unknown
         );
         let runs_elsewhere = evidence.facts.process == Process::Unknown
+            && (self.position.as_ref()).is_none_or(|position| position.pause.is_none())
             && evidence.facts.checkpoint == CheckpointState::Advancing;
         if self.pause.is_some() && !has_process && !runs_elsewhere {
             evidence.facts.process = Process::Reports(Activity::Paused);
