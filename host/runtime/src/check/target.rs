@@ -65,17 +65,27 @@ pub(super) async fn check(
     let has_shared_table = !sink.hooks().shared_views.is_empty();
     sink.close().await;
     report.extend(sink.sink.0.capabilities_mut().findings())?;
-    let mut findings = sink.sink.0.findings().all();
+    let reported = sink.sink.0.findings().all();
+    let mut findings = reported.clone();
     let mut null_keys = Vec::new();
     if let Some(source) = &mut source {
         let refusals = sink.sink.0.findings().null_keys();
         null_keys = first_commit::null_keys(source, forecast, views, refusals, &mut findings).await;
     }
+    // The error of `open` repeats one of the findings, whose remedy a NULL may have ruled out.
+    let mut both = reported.iter().zip(&findings);
+    let has_wrong_remedy = both.any(|(before, after)| before.is_shown && before.sql != after.sql);
     report.add_sink_findings(findings)?;
     report.extend(null_keys)?;
     let stored = match opened {
         Ok(stored) => stored,
-        Err(error) => return not_open(report, SessionError::of_sink("open", error).message()),
+        Err(error) => {
+            let mut message = SessionError::of_sink("open", error).message();
+            if has_wrong_remedy {
+                message = message.without_remedy();
+            }
+            return not_open(report, message);
+        }
     };
     report.add(Finding::ok("target", "", "the sink can be opened"))?;
     report.extend(credentials)?;

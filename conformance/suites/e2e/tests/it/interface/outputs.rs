@@ -12,12 +12,16 @@ use super::{Site, commands_with};
 #[derive(Default)]
 struct Samples(BTreeMap<String, Vec<Value>>);
 
+/// Whether the program is a release, which may lack some of today's commands and flags.
+fn is_recording() -> bool {
+    std::env::var_os("E2E_RECORD").is_some()
+}
+
 impl Samples {
     /// Adds the output of `COMMAND ARGUMENTS --json`, and returns its first value.
     async fn command(&mut self, site: &Site, command: &str, arguments: &str) -> Value {
         let ended = site.run(&format!("{command} {arguments} --json")).await;
-        // A release that is being recorded may lack the command or its flag.
-        if std::env::var_os("E2E_RECORD").is_some() && ended.output.contains("try '--help'") {
+        if is_recording() && ended.output.contains("try '--help'") {
             site.run(&format!("{command} {arguments}")).await;
             return Value::Null;
         }
@@ -159,11 +163,13 @@ pub(super) async fn observe(metrics: &str) -> Record {
         .keys()
         .filter_map(|output| output.split_once(" --"));
     let sampled = BTreeSet::from_iter(sampled.map(|(command, _)| command));
-    assert_eq!(
-        sampled,
-        commands_with("--json"),
-        "each JSON output needs a sample"
-    );
+    if !is_recording() {
+        assert_eq!(
+            sampled,
+            commands_with("--json"),
+            "each JSON output needs a sample"
+        );
+    }
     for (output, samples) in &samples.0 {
         record.add_samples(output, &Vec::from_iter(samples));
     }

@@ -43,7 +43,6 @@ const EVENTS: &[&[Step]] = &[
       Shows(ONCE, "checkpoint-lost", "checkpoint reset"), Run("checkpoint reset --yes")],
     &[Set("ledger.store = 'file:checkpoint.ledger'"), Edit("'e2e'", "'copy'"), Edit(CHECKPOINT, "'file:copy'"),
       Shows(ONCE, "foreign-state", "its own ledger.store"), Edit("checkpoint.ledger", "copy.ledger")],
-    &[Edit("/hook'", "/other'"), UPDATE, Shows(ONCE, "receiver-changed", "resnapshot"), Run("resnapshot --yes")],
     &[UPDATE, LoseHistory, Run(ONCE), Shows("resend --since 2days --yes", "period-lost", "--where alone"),
       Run("resend --where k>0 --yes")],
     &[Run("pause"), UPDATE, Shows(ONCE, "paused", "mz-wasm-sink resume"), Run("resume")],

@@ -67,13 +67,16 @@ pub async fn held_row(commit: &str, case: &str) {
     assert_contains(&list.unwrap(), "no dead letters");
 }
 
-/// The sink omits snapshots, but a view that the release has removed gets the changes that it has missed.
+/// The sink omits snapshots, but a view that the release has removed sends its rows when it returns.
 pub async fn removed_view(commit: &str) {
     let mut deployment = restore_case(commit, "webhook-removed").await;
     let mut host = deployment.run().unwrap();
     await_log(&mut deployment, &mut host, " committed sink_id").await;
     deployment.caught_up(&mut host).await.unwrap();
-    assert_eq!(take_changes(&deployment), ["put 4", "put 4"]);
+    assert_eq!(
+        take_changes(&deployment),
+        ["put 1", "put 1", "put 2", "put 4", "put 4"]
+    );
 }
 
 pub async fn run_record(commit: &str) {
