@@ -183,19 +183,16 @@ pub async fn store_pause(
     stored.await.map_err(steer_failure)
 }
 
-/// Returns the checkpoint's epoch if a worker has written it, and not a command.
+/// Returns the sink's checkpoint, unless it is missing or damaged.
 ///
 /// # Errors
 /// Returns an error if the checkpoint cannot be read.
-pub async fn worker_epoch(deployment: &Deployment) -> Result<Option<u64>, Failure> {
+pub async fn read(deployment: &Deployment) -> Result<Option<Checkpoint>, Failure> {
     let mut source = deployment.source();
     let mut sink = deployment.unrecorded_sink()?;
     let standing = mz_sink_driver::standing(&mut source, &mut sink, &deployment.session()).await;
     let stored = standing.map_err(|error| session_failure(&error))?.stored;
-    let found = parse(deployment, stored.as_deref()).ok();
-    Ok(found
-        .filter(|found| found.nonce.command().is_none())
-        .map(|found| found.epoch))
+    Ok(parse(deployment, stored.as_deref()).ok())
 }
 
 fn steer_failure(error: SteerFailure) -> Failure {

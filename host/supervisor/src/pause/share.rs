@@ -5,7 +5,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use mz_sink_admin::{Pause, Record};
-use mz_sink_core::checkpoint::StoredPause;
+use mz_sink_core::checkpoint::{PauseClock, StoredPause};
 use mz_sink_runtime::escape::one_line;
 use mz_sink_runtime::state::pause_file::{self, SharedPause};
 use mz_sink_runtime::{Deployment, Failure, checkpoint_ops};
@@ -41,13 +41,27 @@ impl SharedCheckpoint {
         ))
     }
 
-    /// Stores `pause` in the checkpoint, or removes any pause from it.
+    /// Stores `pause` in the checkpoint, or removes any pause from it. Another machine's pause stays if it
+    /// lasts longer.
     ///
     /// # Errors
     /// Returns the problem in one line.
     pub async fn store(&self, pause: Option<StoredPause>) -> Result<(), String> {
         let stored = pause.clone();
-        let write = async |deployment| checkpoint_ops::store_pause(&deployment, stored).await;
+        let clock = self.sink.pause_file.as_deref().map(pause_file::clock);
+        let write = async move |deployment| {
+            if let Some(until) = stored.as_ref().and_then(|pause| pause.until)
+                && let Some(found) = checkpoint_ops::read(&deployment).await?
+                && let Some(other) = found.pause()
+                && other.lasts(PauseClock {
+                    now: until,
+                    ..clock.unwrap_or_default()
+                })
+            {
+                return Ok(found.epoch);
+            }
+            checkpoint_ops::store_pause(&deployment, stored).await
+        };
         let epoch = self.with_deployment(write).await?;
         if let Some((pause, file)) = pause.zip(self.sink.pause_file.as_ref()) {
             // Without this file, the next start only writes the checkpoint again.
@@ -90,9 +104,10 @@ impl SharedCheckpoint {
             return false;
         };
         // A checkpoint from a backup lacks the pause too, but has an earlier epoch.
-        let read = async |deployment| checkpoint_ops::worker_epoch(&deployment).await;
-        let epoch = self.with_deployment(read).await.ok().flatten();
-        let is_resumed = epoch > Some(shared.epoch)
+        let read = async |deployment| checkpoint_ops::read(&deployment).await;
+        let found = self.with_deployment(read).await.ok().flatten();
+        let is_resumed = found
+            .is_some_and(|found| found.nonce.command().is_none() && found.epoch > shared.epoch)
             && own() == Some(shared.pause)
             && super::resume(file, Pause::resume_time(None)).is_ok();
         if is_resumed {

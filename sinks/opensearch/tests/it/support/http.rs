@@ -148,6 +148,10 @@ impl Log for Net {
         if fields.iter().any(|(name, _)| *name == "mz:traceback") {
             return *self.trace.borrow_mut() = message.into();
         }
+        // Only `check` shows these lines.
+        if matches!(fields, [("mz:null-key", _), ..]) {
+            return;
+        }
         let message = &mz_sink_guest::testing::logged_text(message, fields);
         let line = format!("{message} {fields:?}");
         self.logged.borrow_mut().push(line);

@@ -132,6 +132,10 @@ impl Drop for Pending {
 
 impl Log for FakeHost {
     fn log(&self, _: Level, message: &str, fields: &[(&str, &str)]) {
+        // Only `check` shows these lines.
+        if matches!(fields, [("mz:null-key", _), ..]) {
+            return;
+        }
         let message = &mz_sink_guest::testing::logged_text(message, fields);
         self.0
             .borrow_mut()

@@ -121,6 +121,8 @@ async fn a_stopped_sink_is_paused_and_resumed_for_every_machine() {
     site.run_elsewhere("run --once")
         .await
         .assert(1, &["[paused]"]);
+    // A shorter pause from there does not replace this one.
+    site.run_elsewhere("pause --for 1ms").await.assert(0, &[]);
     site.run_elsewhere("status")
         .await
         .assert(0, &["(reason: disk)"]);
