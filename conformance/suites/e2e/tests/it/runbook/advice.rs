@@ -18,6 +18,7 @@ enum Step {
     Edit(&'static str, &'static str),
     /// A statement in which `$` stands for the table.
     Sql(&'static str),
+    /// Lets the sink pass a gap.
     LoseHistory,
     /// Does something to the servers or the files.
     Do(fn(&Site)),
@@ -43,11 +44,11 @@ const EVENTS: &[&[Step]] = &[
       Shows(ONCE, "checkpoint-lost", "checkpoint reset"), Run("checkpoint reset --yes")],
     &[Set("ledger.store = 'file:checkpoint.ledger'"), Edit("'e2e'", "'copy'"), Edit(CHECKPOINT, "'file:copy'"),
       Shows(ONCE, "foreign-state", "its own ledger.store"), Edit("checkpoint.ledger", "copy.ledger")],
-    &[UPDATE, LoseHistory, Run(ONCE), Shows("resend --since 2days --yes", "period-lost", "--where alone"),
+    &[UPDATE, LoseHistory, Shows("resend --since 2days --yes", "period-lost", "--where alone"),
       Run("resend --where k>0 --yes")],
     &[Run("pause"), UPDATE, Shows(ONCE, "paused", "mz-wasm-sink resume"), Run("resume")],
     &[Set("limits.http_timeout = '2s'"), UPDATE, SLOW_RESPONSE, Shows(ONCE, "request-timeout", "raise limits.http_timeout"),
-      Edit("'2s'", "'2m'"), Sql("DELETE FROM $ WHERE k = 2"), SLOW_RESPONSE, Run(ONCE)],
+      Edit("limits.http_timeout = '2s'", ""), Sql("DELETE FROM $ WHERE k = 2"), SLOW_RESPONSE, Run(ONCE)],
 ];
 
 #[rustfmt::skip]
@@ -85,7 +86,10 @@ async fn play(site: &mut Site, steps: &[Step]) {
             Set(line) => site.config.insert_str(0, &format!("{line}\n")),
             Edit(from, to) => site.config = edited(&site.config, from, to),
             Sql(sql) => site.sql(&sql.replace("SECRET", e2e::API_KEY)).await,
-            LoseHistory => site.lose_history().await,
+            LoseHistory => {
+                site.lose_history().await;
+                site.catch_up().await;
+            }
             Do(action) => action(site),
             Shows(line, code, advice) => {
                 let ended = site.run(line).await;
