@@ -27,7 +27,9 @@ async fn a_stopped_sink_catches_up_for_a_repair_unless_it_is_paused() {
     ended(world, repair)
         .await
         .assert(3, &["error[history-lost]"]);
+    assert_eq!(fixture.epoch().await, epoch);
     ended(world, "resume e2e").await.assert_clean();
+    let epoch = fixture.epoch().await;
     for (command, advice) in [
         ("verify", " --repair`, which lets"),
         ("verify --repair --yes --dry-run", " --repair`, which lets"),
