@@ -211,8 +211,10 @@ impl Record {
                 ..state.pause.clone()
             });
         }
-        let stored = self.progress.stored_pause();
-        stored.filter(|_| self.has_worker()).map(Pause::from)
+        if !self.has_worker() {
+            return None;
+        }
+        self.progress.stored_pause().map(Pause::from)
     }
 
     /// Notes why the pause could not be added to the checkpoint. `None` begins another attempt.

@@ -75,7 +75,7 @@ impl From<PackedKeys> for Entries {
 }
 
 /// A list of entries that have only the values of their keys, such as [`wrong_row`](crate::wrong_row)s.
-/// It takes about 100 bytes for each, and clones share them.
+/// Each entry takes about 100 bytes, and clones of the list share them.
 #[derive(Clone, Debug, Default)]
 pub struct PackedKeys {
     groups: Vec<Arc<KeyGroup>>,

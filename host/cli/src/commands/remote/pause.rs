@@ -1,5 +1,5 @@
-//! `mz-wasm-sink pause` and `resume`. Without a running process, they change the sink's pause file
-//! themselves, so that they also work between the runs of `--once`.
+//! `mz-wasm-sink pause` and `resume`. Without a running process, they change the sink's pause file and
+//! checkpoint themselves, so that they also work between the runs of `--once`.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -172,11 +172,11 @@ fn share(sink: Option<LocatedSink>, pause: Option<&Pause>) -> Result<Option<Stri
 
 /// A sink that may have no process on this machine.
 struct StoppedSink {
-    /// Its full name.
+    /// The sink's name with its tenant.
     name: String,
-    /// Its pause file.
+    /// The path of the sink's pause file.
     file: PathBuf,
-    /// `None` if only its id is known.
+    /// The sink's configuration, or `None` if only the sink's id is known.
     located: Option<LocatedSink>,
 }
 

@@ -150,7 +150,7 @@ async fn many_dead_letters_in_a_file_cost_little_memory_and_are_not_read_for_one
     ] {
         let (peak, output) = site.peak_memory(line, 0).await;
         assert!(output.contains(says), "{output}");
-        assert!(peak < without + 24 * MIB, "{line}: {peak} after {without}");
+        assert!(peak < without + 16 * MIB, "{line}: {peak} after {without}");
     }
 
     let mut host = site.start("run");
@@ -159,7 +159,7 @@ async fn many_dead_letters_in_a_file_cost_little_memory_and_are_not_read_for_one
         sinks.stdout.contains("20000 dead letters")
     };
     // The worker reads the file once for its first duplicate and once for its first delivery, which can
-    // overlap later rounds.
+    // overlap the second round.
     for round in 1.. {
         let before = measure(&host, "io", "rchar:").unwrap();
         site.duplicate_and_fix(&mut host, has_one_more).await;
@@ -167,7 +167,7 @@ async fn many_dead_letters_in_a_file_cost_little_memory_and_are_not_read_for_one
         if read < lines.len() as u64 / 10 {
             break;
         }
-        assert!(round < 8, "{read} bytes");
+        assert!(round < 4, "{read} bytes");
     }
 }
 
